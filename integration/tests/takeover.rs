@@ -71,6 +71,31 @@ async fn a_receiver_passes_the_tenants_of_another_hashring_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn hashrings_with_equal_labels_do_not_share_a_journal_unnoticed() {
+    let dir = tempfile::tempdir().unwrap();
+    let pod = |ring: &str| format!("{ring}-0.{ring}.test.svc.cluster.local:10901");
+    let hashrings = json!([{"tenants": ["default-tenant"], "endpoints": [pod("a")]}, {"endpoints": [pod("b")]}]);
+    let dns = DnsServer::start().await.unwrap();
+    let mut receivers = Vec::new();
+    for ring in ["a", "b"] {
+        let address = free().unwrap();
+        let flags = [
+            format!("--objstore.config={}", folder_bucket(&dir.path().join("bucket"))),
+            format!("--tsdb.path={}/{ring}", dir.path().display()),
+            format!("--remote-write.address={address}"),
+            format!("--receive.hashrings={hashrings}"),
+            format!("--receive.local-endpoint={}", pod(ring)),
+            format!("--farview.dns-server={}", dns.addr()),
+        ];
+        receivers.push((start(dir.path(), "receive", &flags).await, address));
+    }
+    push(&format!("http://{}", receivers[0].1), now()).await;
+    let query = start(dir.path(), "query", &[format!("--endpoint={}", receivers[1].0.grpc)]).await;
+    let names_journal = |answer: &Answer| answer.infos().concat().contains("--farview.journal-name");
+    query.until("pushed", &[], "an info", names_journal).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn blocks_that_thanos_has_uploaded_to_another_bucket_are_uploaded_only_at_the_first_start() {
     let dir = tempfile::tempdir().unwrap();
     let tsdb = dir.path().join("volume/shop");
@@ -470,7 +495,9 @@ async fn the_metadata_of_targets_and_the_alertmanagers_of_prometheus_are_listed(
         [("targets/metadata", "The level."), ("alertmanagers", "/api/v2/alerts"), ("scrape_pools", "tank")]
     {
         until(path, async || {
-            query.get(&format!("/api/v1/{path}"), &[]).await.unwrap().json["data"].to_string().contains(text)
+            query.get(&format!("/api/v1/{path}"), &[("match_target", "{job!='other'}")]).await.unwrap().json["data"]
+                .to_string()
+                .contains(text)
         })
         .await;
     }

@@ -275,17 +275,18 @@ impl farview_bootstrap::App for App {
         let is_in_hashring = config.members.services.is_empty() && config.tenants.hashrings.is_set();
         rules.tenants.own_endpoint = config.members.local_endpoint.clone().filter(|_| is_in_hashring);
         let (journal, membership) = join(&config, &rules.tenants, &process, &instance_id).await?;
-        let labels = CommonLabels {
-            own: config.tenants.common_labels(),
-            members: Arc::clone(&membership.members),
-            journal: Arc::clone(&journal),
-        };
         let shards = membership.shards.clone();
         let limits = &config.limits;
         let series_memory = fit_memory("--farview.journal-memory", limits.series_memory.get(), 50);
         let mut receiver = Receiver::new(Arc::clone(&journal), rules, metrics.clone(), series_memory, &process.facts);
         receiver.step_aside = membership.step_aside.clone();
         let receiver = Arc::new(receiver);
+        let labels = CommonLabels {
+            own: config.tenants.common_labels(),
+            members: Arc::clone(&membership.members),
+            journal: Arc::clone(&journal),
+            rules: Arc::clone(&receiver.rules),
+        };
         let (rules, watching) = (Arc::clone(&receiver.rules), watch(Arc::clone(&receiver), labels.clone()));
         process.tasks.spawn("tenants", move |stop| async move {
             stop.run_until_cancelled(futures::future::join3(rules.tenants.watch(), metrics.forget_tenants(), watching))

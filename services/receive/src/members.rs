@@ -1,12 +1,13 @@
 //! Finds the other members with the flags of Thanos, and notices those with other values of `--label`.
 
 use crate::config::Config;
+use crate::intake::Rules;
 use crate::tenants;
 use farview_bootstrap::{ListenAddress, host_name};
 use farview_journal::Journal;
 use farview_model::Labels;
 use farview_shards::Members;
-use farview_storeapi::{Notice, SelectRequest};
+use farview_storeapi::{Notice, SelectRequest, notice};
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 
@@ -71,6 +72,7 @@ pub(crate) struct CommonLabels {
     pub(crate) own: Labels,
     pub(crate) members: Arc<Members>,
     pub(crate) journal: Arc<Journal>,
+    pub(crate) rules: Arc<Rules>,
 }
 
 impl CommonLabels {
@@ -83,9 +85,18 @@ impl CommonLabels {
         self.members.siblings().into_iter().filter_map(|sibling| sibling.shards.common_labels).find_map(differing)
     }
 
-    /// Describes the problem if receivers with other labels have written to the journal in the last minute.
+    /// Describes the problem if receivers with other labels, or those of another hashring, have written to the journal in the last minute.
     pub(crate) fn shared_journal(&self) -> Option<String> {
-        self.journal.other_writers(&self.own, "--farview.journal-name").filter(|_| self.difference().is_none())
+        const FLAG: &str = "--farview.journal-name";
+        let tenants = &self.rules.tenants;
+        let label = &tenants.flags.label_name;
+        let of_other_hashring = || {
+            let problem = |external: &Labels| {
+                tenants.is_of_others(external.get(label)?).then(|| notice::shared_journal(label, FLAG))
+            };
+            tenants.own_endpoint.as_ref().and_then(|_| self.journal.find_in_recent(problem))
+        };
+        self.journal.other_writers(&self.own, FLAG).filter(|_| self.difference().is_none()).or_else(of_other_hashring)
     }
 
     pub(crate) fn problem(&self) -> Option<String> {

@@ -171,7 +171,7 @@ pub(super) async fn target_metadata(State(api): State<Arc<Api>>, params: Params)
     let run = params.run(&api.settings, api.engine.budget())?;
     let request = ListRequest {
         list: lists::TARGET_METADATA.to_owned(),
-        targets: matchers_to_proto(&params.one_selector("match_target")?),
+        targets: matchers_to_proto(&params.matchers("match_target")?),
         metric: params.get("metric").unwrap_or_default().to_owned(),
         limit: limit(&params)?.unwrap_or(MAX_ENTRIES).min(MAX_ENTRIES),
         ..ListRequest::default()

@@ -158,6 +158,12 @@ impl Params {
             .collect()
     }
 
+    /// Returns the matchers of a parameter that chooses from a small set. All of them may match the empty string.
+    pub(crate) fn matchers(&self, name: &str) -> Result<Vec<Matcher>, ApiError> {
+        let parsed = self.get(name).map(parse::parse_matchers).transpose();
+        parsed.map(Option::unwrap_or_default).map_err(|error| ApiError::parameter(name, error))
+    }
+
     /// Returns the matchers of a parameter with at most one selector.
     pub(crate) fn one_selector(&self, name: &str) -> Result<Vec<Matcher>, ApiError> {
         let mut all = self.selectors(name)?;

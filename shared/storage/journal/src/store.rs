@@ -122,11 +122,17 @@ impl Journal {
 
     /// Describes the problem if members without the `own` labels have written samples of the last minute. `flag` names the journal.
     pub fn other_writers(&self, own: &Labels, flag: &str) -> Option<String> {
+        let label = self.find_in_recent(|external| own.iter().find(|(name, value)| external.get(name) != Some(value)));
+        label.map(|(name, _)| notice::shared_journal(name, flag))
+    }
+
+    /// Returns the first result of `find` for the external labels that have samples in the last minute.
+    pub fn find_in_recent<T>(&self, find: impl Fn(&Labels) -> Option<T>) -> Option<T> {
         let recent = TimeRange::new(self.now() - 60_000, i64::MAX);
-        self.head.streams().iter().find_map(|stream| {
-            let (label, _) = own.iter().find(|(name, value)| stream.external().get(name) != Some(value))?;
-            (!stream.versions(recent).is_empty()).then(|| notice::shared_journal(label, flag))
-        })
+        self.head
+            .streams()
+            .iter()
+            .find_map(|stream| find(stream.external()).filter(|_| !stream.versions(recent).is_empty()))
     }
 
     /// Returns the times whose samples have left the memory, if there are any.
