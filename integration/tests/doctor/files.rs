@@ -207,3 +207,13 @@ async fn shards_and_times_without_a_store_are_found() {
         );
     }
 }
+
+#[tokio::test]
+async fn label_values_that_thanos_changes_are_found() {
+    let stage = Stage::new();
+    for (value, expected) in [("yes", 1), ("'yes'", 0)] {
+        let rules = format!("groups: [{{name: a, rules: [{{alert: A, expr: up, labels: {{page: {value}}}}}]}}]");
+        let (found, text) = check(&[&stage.file("rules.yaml", rules)]).await;
+        assert_eq!([found.len(), text.matches("label page").count()], [expected; 2], "{text}");
+    }
+}

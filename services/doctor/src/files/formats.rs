@@ -92,6 +92,8 @@ impl Format {
     /// Adds the errors of a file to `service`. A configuration of Prometheus also adds its facts.
     pub(super) fn examine<S: Services>(self, text: &str, origin: &str, service: &mut Service) {
         if self == Self::Rules {
+            let unquoted = farview_rules::unquoted_labels(text, origin);
+            service.notes.extend(unquoted.iter().map(|label| format!("rules: {label}")));
             let errors = farview_rules::parse_file(text, origin, &Options::all()).err().into_iter().flatten();
             return service.invalid.extend(errors.map(|error| error.to_string()));
         }

@@ -44,6 +44,10 @@ impl RuleFiles {
     pub(crate) fn load(&self) -> Result<Book, String> {
         let (paths, mut groups, mut errors) = (self.paths()?, Vec::new(), Vec::new());
         for path in &paths {
+            let text = std::fs::read_to_string(path).unwrap_or_default();
+            for label in farview_rules::unquoted_labels(&text, &path.display().to_string()).iter().take(MAX_ERRORS) {
+                tracing::warn!("{label}");
+            }
             match farview_rules::read_file_leniently(path, &self.defaults.parse) {
                 Ok(found) if found.is_empty() => {
                     tracing::warn!(file = %path.display(), "the file has no rules below a key groups")

@@ -16,6 +16,7 @@ mod sample;
 mod state;
 mod template;
 pub mod unit_test;
+mod unquoted;
 
 pub use affected::{AffectedResults, Pattern};
 pub use alert::{
@@ -28,3 +29,4 @@ pub use rule::{Alerting, Group, Rule, Strategy};
 pub use sample::{QueryFn, Sample, samples_of};
 pub use state::{Context, EvalError, Output, RuleState, carry_over};
 pub use template::{Template, TemplateError, query_escape};
+pub use unquoted::unquoted_labels;
