@@ -22,6 +22,8 @@ const CAUGHT_UP_AT: i64 = 15_000;
 const UNUSUAL_BY: i64 = 10_000;
 /// Time after which a silent sender is forgotten, in ms. By default, rulers make up missed evaluations for this time.
 const EXPECTED_FOR: i64 = 36 * 3_600_000;
+/// Delay of a sender up to which the receivers have all series that have stopped with it, in ms.
+const IN_MEMORY_FOR: i64 = 45 * 60_000;
 /// A name that only a selector for all metrics matches.
 const UNUSED_METRIC: &str = "?";
 
@@ -76,9 +78,10 @@ impl Sender {
             self.behind_at = Some(now);
         }
         self.is_delayed = self.record_delay(now);
-        // The series of a silent sender leave the receivers after some hours.
+        // Receivers correct their guess when other senders turn out to have stopped too. The series leave them after an hour or more.
+        let is_known = last_scrape.is_some() && (NORMAL_DELAY..IN_MEMORY_FOR).contains(&self.delay(now));
         let others = Vec::from_iter(announced.iter().flat_map(|info| &info.other_labels));
-        if self.behind(now).is_none() && !self.is_delayed {
+        if is_known || self.behind(now).is_none() && !self.is_delayed {
             self.other_labels.clear();
         }
         let owned = |labels: &Labels| labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
@@ -272,6 +275,18 @@ mod tests {
         sibling.learn(&ledger.share(true, at(600)), at(600));
         assert!(is_missing(&mut sibling, 601, None));
         assert!(!is_missing(&mut ledger, 100 + 36 * 60, None));
+    }
+
+    #[test]
+    fn the_other_labels_of_a_silent_sender_are_corrected_but_not_forgotten() {
+        let mut sender = Sender::default();
+        let mut count = |minute: i64, clusters: &[&str]| {
+            let other_labels = clusters.iter().map(|name| Labels::from_pairs([("cluster", *name)])).collect();
+            let info = SenderInfo { last_scrape: Some(0), is_steady: true, other_labels, ..SenderInfo::default() };
+            sender.update(&[&info], minute * MINUTE);
+            sender.other_labels.len()
+        };
+        assert_eq!([count(2, &["east", "logs"]), count(3, &["logs"]), count(120, &[])], [2, 1, 1]);
     }
 
     #[test]
