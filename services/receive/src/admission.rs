@@ -244,17 +244,17 @@ fn restrict(
 ) {
     let own = Vec::from_iter(restrictions.iter().filter(|one| one.tenant == tenant && one.is_in_force()));
     let all = Vec::from_iter(streams.iter().map(|stream| stream.select(&[], TimeRange::ALL, Slots::ALL)));
-    let counts = |series: &SeriesRef<'_>| {
-        (share.counts_ended || !series.has_ended() && series.range().maxt >= share.active_since)
-            && !own.iter().any(|one| one.series.includes(series.pairs()))
-    };
-    let others: Vec<SeriesRef<'_>> = all.iter().flat_map(|series| series.iter()).filter(counts).collect();
+    let is_free = |series: &SeriesRef<'_>| !own.iter().any(|one| one.series.includes(series.pairs()));
+    let counts =
+        |series: &SeriesRef<'_>| share.counts_ended || !series.has_ended() && series.range().maxt >= share.active_since;
+    let (others, ended): (Vec<_>, Vec<_>) =
+        all.iter().flat_map(|series| series.iter()).filter(is_free).partition(counts);
     // Beside restricted series that exist, a configured limit leaves the others room for a tenth of it.
     let spared = own.iter().map(|one| one.spared).min().filter(|_| share.limit != Limit::Memory);
     let room = spared.map_or(share.series, |spared| share.series.min(spared + share.series / 10));
     let live = if share.counts_ended { others.len() } else { growth::count_live(&others) };
     let is_too_large = live > room || others.len() > 2 * share.series;
-    let mut causes = growth::grown_targets(&others, share.series / if is_too_large { 100 } else { 10 });
+    let mut causes = growth::grown_targets(&others, &ended, share.series / if is_too_large { 100 } else { 10 });
     if causes.is_empty() && is_too_large {
         causes.extend(growth::of_all_targets(&others));
     }

@@ -75,8 +75,13 @@ pub(crate) fn count_live(series: &[SeriesRef<'_>]) -> usize {
     jobs.into_values().map(|[old, new]| old.max(new)).sum()
 }
 
-/// Returns the targets that have grown most, if they have added at least `min_growth` series together.
-pub(crate) fn grown_targets<'a>(series: &[SeriesRef<'a>], min_growth: usize) -> Vec<Cause<'a>> {
+/// Returns the targets that have grown most, if they have added at least `min_growth` series together. The `ended` series tell the usual
+/// size of a job whose targets are all new.
+pub(crate) fn grown_targets<'a>(
+    series: &[SeriesRef<'a>],
+    ended: &[SeriesRef<'a>],
+    min_growth: usize,
+) -> Vec<Cause<'a>> {
     let oldest = series.iter().map(|one| one.range().mint).min().unwrap_or(0);
     let since = start_of_newest(series).unwrap_or(0).max(oldest.saturating_add(SCRAPE_SPREAD));
     let mut targets: BTreeMap<Target<'a>, SeriesByAge<'a>> = BTreeMap::new();
@@ -89,6 +94,11 @@ pub(crate) fn grown_targets<'a>(series: &[SeriesRef<'a>], min_growth: usize) -> 
         sizes.entry(job).or_default().push(parts.old.len());
     }
     let of_tenant = median(sizes.values().flatten().copied().collect()).unwrap_or(0);
+    let mut predecessors: HashMap<Target<'a>, usize> = HashMap::new();
+    for one in ended.iter().filter(|one| one.range().mint < since && !sizes.contains_key(target(**one)[0])) {
+        *predecessors.entry(target(*one)).or_default() += 1;
+    }
+    predecessors.into_iter().for_each(|([job, ..], size)| sizes.entry(job).or_default().push(size));
     let usual: HashMap<&str, usize> = sizes.into_iter().filter_map(|(job, all)| Some((job, median(all)?))).collect();
     let has_grown = |([job, ..], parts): &(Target<'a>, SeriesByAge<'a>)| match parts.old.len() {
         0 => parts.new.len() > 2 * usual.get(job).unwrap_or(&of_tenant),
@@ -198,7 +208,7 @@ mod tests {
     fn a_larger_rollout_at_the_same_time_is_not_the_cause() {
         let old = pods(0..300, 0..10, 0, requests);
         let all = select(&[old, pods(300..360, 0..10, LATER, requests), pods(7..8, 10..400, LATER, requests)]);
-        let causes = grown_targets(&Vec::from_iter(all.iter()), 100);
+        let causes = grown_targets(&Vec::from_iter(all.iter()), &[], 100);
         let series = Growth::Label { metric: "requests".to_owned(), label: "id".to_owned() };
         assert_eq!((causes.len(), &causes[0].series), (1, &series));
         assert_eq!(causes[0].target, [("job", ""), ("instance", ""), ("pod", "7")]);
@@ -208,7 +218,19 @@ mod tests {
     fn a_rollout_without_stale_markers_is_no_growth() {
         let all = select(&[pods(0..100, 0..10, 0, requests), pods(100..200, 0..10, LATER, requests)]);
         let all = Vec::from_iter(all.iter());
-        assert_eq!((grown_targets(&all, 1).len(), count_live(&all)), (0, 1_000));
+        assert_eq!((grown_targets(&all, &[], 1).len(), count_live(&all)), (0, 1_000));
+    }
+
+    #[test]
+    fn the_successor_of_the_only_target_of_a_job_may_have_its_size() {
+        let large = |pod: usize, time: i64| {
+            let all = pods(pod..pod + 1, 0..400, time, requests).into_iter();
+            Vec::from_iter(all.map(|(labels, time)| (labels.with(&Labels::from_pairs([("job", "large")])), time)))
+        };
+        let active = select(&[pods(0..3, 0..10, 0, requests), large(9, LATER)]);
+        let ended = select(&[large(8, 0)]);
+        let count = |ended: &[SeriesRef<'_>]| grown_targets(&Vec::from_iter(active.iter()), ended, 100).len();
+        assert_eq!([count(&[]), count(&Vec::from_iter(ended.iter()))], [1, 0]);
     }
 
     #[test]
@@ -224,14 +246,14 @@ mod tests {
     #[test]
     fn an_id_in_the_names_of_metrics_is_one_cause() {
         let all = select(&[pods(0..300, 0..10, 0, requests), pods(0..1, 0..1_000, LATER, |id| format!("job_{id}"))]);
-        let causes = grown_targets(&Vec::from_iter(all.iter()), 100);
+        let causes = grown_targets(&Vec::from_iter(all.iter()), &[], 100);
         assert_eq!((causes.len(), &causes[0].series), (1, &Growth::Names(["requests".to_owned()].into())));
     }
 
     #[test]
     fn growth_in_very_many_targets_is_one_cause_for_all_of_them() {
         let all = select(&[pods(0..300, 0..10, 0, requests), pods(0..300, 10..400, LATER, requests)]);
-        let causes = grown_targets(&Vec::from_iter(all.iter()), 100);
+        let causes = grown_targets(&Vec::from_iter(all.iter()), &[], 100);
         assert_eq!((causes.len(), causes[0].target.len(), &*causes[0].label.1), (1, 0, "id"));
     }
 
