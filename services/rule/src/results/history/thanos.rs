@@ -18,8 +18,8 @@ use std::time::Duration;
 
 /// Maximum time for which the queries delay the first evaluation.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of recording rules of a group whose series are read.
-const MAX_METRICS: usize = 3;
+/// Number of metrics with results after which the other ones of a group are not read.
+const ENOUGH_METRICS: usize = 3;
 
 impl History {
     /// Returns whether Thanos has evaluated the group between its stored progress and the time `until`, in ms.
@@ -48,18 +48,20 @@ impl History {
         let alerts = names_of(group, "alertname", |rule| rule.alerting.is_some());
         let alerts = alerts.map(|names| vec![Matcher::equal(METRIC_NAME, ALERTS_FOR_STATE), names]);
         // The times of several metrics cannot be read in one query, because their series may differ only in the name.
-        let of_one = group.group.rules.iter().filter(|rule| rule.alerting.is_none()).take(MAX_METRICS);
-        for matchers in of_one.map(|rule| vec![Matcher::equal(METRIC_NAME, &rule.name)]).chain(alerts) {
-            let mut later = self.query(self.own(&matchers), TimeRange::new(last, until)).await.ok()?;
-            later.retain(|sample| sample.t > last + interval && !is_own_time(sample.t));
-            if later.is_empty() {
-                continue;
-            }
+        let recording = group.group.rules.iter().filter(|rule| rule.alerting.is_none());
+        let mut compared = 0;
+        for matchers in recording.map(|rule| vec![Matcher::equal(METRIC_NAME, &rule.name)]).chain(alerts) {
             let before = self.query(self.own(&matchers), TimeRange::new(last - interval, last)).await.ok()?;
             let own: HashSet<_> =
                 before.iter().filter(|sample| sample.t == last).map(|sample| &sample.labels).collect();
-            if later.iter().any(|sample| own.contains(&sample.labels)) {
-                return Some(true);
+            if own.is_empty() {
+                continue;
+            }
+            let mut later = self.query(self.own(&matchers), TimeRange::new(last, until)).await.ok()?;
+            later.retain(|sample| sample.t > last + interval && !is_own_time(sample.t) && own.contains(&sample.labels));
+            compared += 1;
+            if !later.is_empty() || compared == ENOUGH_METRICS {
+                return Some(!later.is_empty());
             }
         }
         Some(false)
