@@ -96,6 +96,28 @@ async fn hashrings_with_equal_labels_do_not_share_a_journal_unnoticed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn receivers_without_hashrings_report_another_stateful_set_on_their_journal() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut receivers = Vec::new();
+    for pod in ["team-a-0", "team-a-1", "team-b-0"] {
+        let address = free().unwrap();
+        let flags = [
+            format!("--objstore.config={}", folder_bucket(&dir.path().join("bucket"))),
+            format!("--tsdb.path={}/{pod}", dir.path().display()),
+            format!("--remote-write.address={address}"),
+            format!("--farview.receive-name={pod}:10901"),
+        ];
+        receivers.push((start(dir.path(), "receive", &flags).await, address));
+    }
+    push(&format!("http://{}", receivers[0].1), now()).await;
+    for (at, is_reported) in [(1, false), (2, true)] {
+        let query = start(dir.path(), "query", &[format!("--endpoint={}", receivers[at].0.grpc)]).await;
+        let answer = query.until("pushed", &[], "the series", |answer| !answer.vector().is_empty()).await.unwrap();
+        assert_eq!(answer.infos().concat().contains("team-a-0:10901 of another"), is_reported, "{answer:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn blocks_that_thanos_has_uploaded_to_another_bucket_are_uploaded_only_at_the_first_start() {
     let dir = tempfile::tempdir().unwrap();
     let tsdb = dir.path().join("volume/shop");

@@ -286,6 +286,7 @@ impl farview_bootstrap::App for App {
             members: Arc::clone(&membership.members),
             journal: Arc::clone(&journal),
             rules: Arc::clone(&receiver.rules),
+            pod: config.members.services.is_empty().then(|| shards.info().member),
         };
         let (rules, watching) = (Arc::clone(&receiver.rules), watch(Arc::clone(&receiver), labels.clone()));
         process.tasks.spawn("tenants", move |stop| async move {

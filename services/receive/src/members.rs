@@ -73,6 +73,14 @@ pub(crate) struct CommonLabels {
     pub(crate) members: Arc<Members>,
     pub(crate) journal: Arc<Journal>,
     pub(crate) rules: Arc<Rules>,
+    /// The name of this member, unless `--farview.receive-service` says who belongs to it.
+    pub(crate) pod: Option<String>,
+}
+
+/// Returns the name of the StatefulSet in the default name of a member, such as `receive-0:10901`.
+fn set_of_member(name: &str) -> Option<&str> {
+    let (set, number) = name.rsplit_once(':')?.0.rsplit_once('-')?;
+    number.parse::<u16>().ok().map(|_| set)
 }
 
 impl CommonLabels {
@@ -85,7 +93,7 @@ impl CommonLabels {
         self.members.siblings().into_iter().filter_map(|sibling| sibling.shards.common_labels).find_map(differing)
     }
 
-    /// Describes the problem if receivers with other labels, or those of another hashring, have written to the journal in the last minute.
+    /// Describes the problem if receivers with other labels, or those of another hashring or StatefulSet, write to the journal.
     pub(crate) fn shared_journal(&self) -> Option<String> {
         const FLAG: &str = "--farview.journal-name";
         let tenants = &self.rules.tenants;
@@ -96,7 +104,18 @@ impl CommonLabels {
             };
             tenants.own_endpoint.as_ref().and_then(|_| self.journal.find_in_recent(problem))
         };
-        self.journal.other_writers(&self.own, FLAG).filter(|_| self.difference().is_none()).or_else(of_other_hashring)
+        let with_other_labels = self.journal.other_writers(&self.own, FLAG).filter(|_| self.difference().is_none());
+        with_other_labels.or_else(of_other_hashring).or_else(|| self.of_other_set())
+    }
+
+    /// Behind a router, a receiver may not have the hashrings. The names of the pods then tell the groups apart.
+    fn of_other_set(&self) -> Option<String> {
+        let own = set_of_member(self.pod.as_ref()?)?;
+        let siblings = self.members.siblings();
+        let is_other =
+            |set: &str| set != own && siblings.iter().all(|sibling| set_of_member(&sibling.name) != Some(set));
+        let writer = self.journal.writers().into_iter().find(|name| set_of_member(name).is_some_and(is_other))?;
+        Some(notice::journal_of_other_pods(&writer))
     }
 
     pub(crate) fn problem(&self) -> Option<String> {

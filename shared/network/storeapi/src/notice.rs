@@ -281,6 +281,14 @@ pub fn shared_journal(label: &str, flag: &str) -> String {
     )
 }
 
+/// Describes a receiver of another StatefulSet that writes to the same journal.
+pub fn journal_of_other_pods(writer: &str) -> String {
+    format!(
+        "the receiver {writer} of another StatefulSet writes to the same journal; if both have the same tenants, name both in \
+         --farview.receive-service; otherwise give each its own --farview.journal-name, {SHARED_JOURNAL}"
+    )
+}
+
 /// Returns whether a message quotes that of [`parts_of_writes`].
 pub fn quotes_parts_of_writes(text: &str) -> bool {
     text.ends_with(PARTS_OF_WRITES)

@@ -126,6 +126,12 @@ impl Journal {
         label.map(|(name, _)| notice::shared_journal(name, flag))
     }
 
+    /// Returns the names of the members that have written to a cut which is still open.
+    pub fn writers(&self) -> Vec<String> {
+        let state = self.catalog.state();
+        state.cuts.values().filter(|cut| cut.closed.is_none()).flat_map(|cut| cut.logs.values().cloned()).collect()
+    }
+
     /// Returns the first result of `find` for the external labels that have samples in the last minute.
     pub fn find_in_recent<T>(&self, find: impl Fn(&Labels) -> Option<T>) -> Option<T> {
         let recent = TimeRange::new(self.now() - 60_000, i64::MAX);
