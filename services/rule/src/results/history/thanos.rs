@@ -58,7 +58,12 @@ impl History {
                 continue;
             }
             let mut later = self.query(self.own(&matchers), TimeRange::new(last, until)).await.ok()?;
-            later.retain(|sample| sample.t > last + interval && !is_own_time(sample.t) && own.contains(&sample.labels));
+            // A sample has the time `until` if its own one could not be read.
+            later.retain(|sample| {
+                (last + interval + 1..until).contains(&sample.t)
+                    && !is_own_time(sample.t)
+                    && own.contains(&sample.labels)
+            });
             compared += 1;
             if !later.is_empty() || compared == ENOUGH_METRICS {
                 return Some(!later.is_empty());
