@@ -204,7 +204,7 @@ async fn results_count_once_when_the_offset_changes_together_with_a_change_of_la
 }
 
 /// Starts a proxy for a query service. While the flag is set, it does not answer queries for the metric `blocked`, and delays those for `costly`.
-async fn blocking_proxy(query: SocketAddr) -> (SocketAddr, Arc<AtomicBool>) {
+pub(super) async fn blocking_proxy(query: SocketAddr) -> (SocketAddr, Arc<AtomicBool>) {
     let is_blocked = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&is_blocked);
     let forward = async move |uri: axum::http::Uri, body: String| {
@@ -229,7 +229,7 @@ async fn blocking_proxy(query: SocketAddr) -> (SocketAddr, Arc<AtomicBool>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn results_count_once_if_the_labels_change_after_a_kill_during_a_catch_up() {
-    let run = async |changes_rule: bool, has_remote_write: bool| {
+    let run = async |changes_rule: bool, has_remote_write: bool, is_renamed: bool| {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
         let inbox = Inbox::start(None).await.unwrap();
@@ -237,9 +237,14 @@ async fn results_count_once_if_the_labels_change_after_a_kill_during_a_catch_up(
         let of_query = addresses();
         let (proxy, is_blocked) = blocking_proxy(of_query.0).await;
         let rules = "groups: [{name: a, rules: [{record: clock, expr: vector(time()), labels: {}}, {record: x, expr: blocked + clock}]}]";
+        // With remote write, a chain of rules takes about as long as the interval, and a slow group skips times.
+        let rules = &rules.replace(" + clock", if has_remote_write { "" } else { " + clock" });
         let removed = "[{name: removed, rules: [{record: y, expr: vector(1)}]}, ";
-        let mut args =
-            arguments(dir, "a", &rules.replacen('[', if changes_rule { removed } else { "[" }, 1), proxy, &inbox);
+        let first_rules = match is_renamed {
+            true => rules.replace("name: a", "name: old"),
+            false => rules.replacen('[', if changes_rule { removed } else { "[" }, 1),
+        };
+        let mut args = arguments(dir, "a", &first_rules, proxy, &inbox);
         let mut endpoints = vec![format!("--endpoint={}", of_ruler.1)];
         let mut receiver = None;
         if has_remote_write {
@@ -252,8 +257,13 @@ async fn results_count_once_if_the_labels_change_after_a_kill_during_a_catch_up(
         let mut ruler = start(dir, "rule", of_ruler, &args).await;
         let query = start(dir, "query", of_query, &endpoints).await;
         wait_for_results(&query, "clock").await;
+        wait_for_results(&query, "farview_rule_evaluated_timestamp_seconds{rule='', rule_group!='removed'}").await;
         ruler.kill().await.unwrap();
         wait_for_results(&query, "vector(time())").await;
+        if is_renamed {
+            // The group is killed before it has stored any progress.
+            arguments(dir, "a", rules, proxy, &inbox);
+        }
         is_blocked.store(true, Ordering::Relaxed);
         let caught_up = format!("clock >= {}", now() / 1_000 - 1);
         ruler.restart().unwrap();
@@ -270,7 +280,8 @@ async fn results_count_once_if_the_labels_change_after_a_kill_during_a_catch_up(
         wait_for_results(&query, "clock{team='new'}").await;
         assert_one_clock(&query).await;
     };
-    tokio::join!(run(false, false), run(true, false), run(true, true));
+    tokio::join!(run(false, false, false), run(true, false, false), run(true, true, false));
+    tokio::join!(run(true, false, true), run(true, true, true));
 }
 
 #[tokio::test(flavor = "multi_thread")]

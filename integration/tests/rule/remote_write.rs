@@ -1,14 +1,16 @@
 //! Tests rulers whose endpoint of remote write fails, adds labels, or does not get all series.
 
 use super::bucket::{next_tick, tick};
+use super::labels::blocking_proxy;
 use super::{addresses, arrival, now, rule_arguments, start};
 use farview_integration::Farview;
 use farview_integration::alerts::{Inbox, Received, start_alertmanager};
 use farview_integration::process::Answer;
 use farview_integration::scrapes::{self, Scrapes};
 use farview_model::{Labels, TimeRange};
-use farview_testkit::poll;
+use farview_testkit::{poll, until};
 use serde_json::{Value, json};
+use std::sync::atomic::Ordering;
 
 /// A ruler that writes to a receiver, and a query service for both.
 struct Setup {
@@ -91,6 +93,49 @@ async fn the_times_that_thanos_has_evaluated_after_a_rollback_are_not_evaluated_
         let own = format!("min_over_time(level[5s] @ {returned}) == 1");
         assert_eq!(setup.query.query(&own, &[]).await.unwrap().vector(), [], "{has_volume}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_time_with_thanos_is_found_although_queries_are_slow() {
+    let mut setup = Setup::start(json!([])).await;
+    let has_series = |answer: &Answer| !answer.vector().is_empty();
+    let (proxy, is_slow) = blocking_proxy(setup.query.http).await;
+    setup.ruler.kill().await.unwrap();
+    let path = setup.dir.path();
+    let mut args =
+        rule_arguments(path, "groups: [{name: b, rules: [{record: costly, expr: vector(1)}]}]", &setup.inbox);
+    args.extend([format!("--query={proxy}"), format!("--data-dir={}/other", path.display())]);
+    args.push(format!("--remote-write.config={{remote_write: [{{url: '{}/api/v1/receive'}}]}}", setup.url));
+    let mut ruler = start(path, "rule-b", addresses(), &args).await;
+    let progress = "farview_rule_evaluated_timestamp_seconds{rule_group='b'}";
+    setup.receiver.until(progress, &[], "the progress", has_series).await.unwrap();
+    ruler.kill().await.unwrap();
+    let returned = now() / 1_000 + 7;
+    setup.receiver.until(&format!("vector(time()) > {returned}"), &[], "the time of Thanos", has_series).await.unwrap();
+    let time = returned * 1_000 - 2_500;
+    let of_thanos = Scrapes::from([(Labels::from_pairs([("__name__", "costly")]), [(time, 2.0)].into())]);
+    scrapes::push(&setup.url, &of_thanos, TimeRange::new(time, time)).await.unwrap();
+    is_slow.store(true, Ordering::Relaxed);
+    ruler.restart().unwrap();
+    until("the ruler finds the results", async || ruler.log().contains("Thanos has evaluated the group")).await;
+    let later = format!("timestamp(costly) > {}", now() / 1_000 + 2);
+    setup.receiver.until(&later, &[], "new results", has_series).await.unwrap();
+    let own = format!("min_over_time(costly[5s] @ {returned}) == 1");
+    assert_eq!(setup.receiver.query(&own, &[]).await.unwrap().vector(), []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn results_count_once_if_a_rule_gets_a_label_in_a_quick_restart() {
+    let mut setup = Setup::start(json!([])).await;
+    let path = setup.dir.path().join("first.rules");
+    let rules = std::fs::read_to_string(&path).unwrap();
+    setup.ruler.kill().await.unwrap();
+    std::fs::write(&path, rules.replace(r#""record":"level""#, r#""record":"level","labels":{"team":"new"}"#)).unwrap();
+    setup.ruler.restart().unwrap();
+    let later = format!("timestamp(level{{team='new'}}) > {}", now() / 1_000 + 5);
+    setup.query.until(&later, &[], "new results", |answer| !answer.vector().is_empty()).await.unwrap();
+    let most = setup.query.until("max_over_time(count(level)[10m:1s])", &[], "no warning", Answer::is_complete).await;
+    assert_eq!(most.unwrap().vector()[0].1, "1");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,7 +18,7 @@ const MAX_NAMES: usize = 50;
 /// Time for a long list on a slow line, once its answer has begun.
 const MAX_DOWNLOAD_TIME: Duration = Duration::from_mins(1);
 
-/// What identifies the alerts of a rule, or a built-in alert.
+/// Identifies the alerts of a rule, or a built-in alert.
 pub(crate) struct AlertOrigin<'a> {
     pub(crate) name: &'a str,
     /// The expression in their link.

@@ -13,7 +13,8 @@ pub(crate) use relabelled::EarlierLabels;
 
 use crate::book::{Book, GroupEntry, RuleEntry, selector_text};
 use crate::client::missing_input::MissingInput;
-use crate::client::{Client, Failure, Query};
+use crate::client::{Answer, Client, Failure, Query};
+use crate::clock::{duration, now};
 use crate::results::earlier::EarlierResults;
 use crate::results::holds::{self, Hold};
 use crate::results::old_series::OldSeries;
@@ -56,6 +57,8 @@ const ALERT_METRICS: [&str; 6] = [ALERTS, ALERTS_FOR_STATE, ALERT_FIRED, ALERT_K
 
 /// Time by which a series of [`EVALUATED`] may be stored later than the others of its group, in ms.
 const MAX_MARK_DELAY: i64 = 60_000;
+/// Time after which queries have the last request that the previous process has sent by remote write, in ms.
+const VISIBLE_AFTER: i64 = 3_000;
 
 /// Returns the names of all metrics that the rules write.
 pub(crate) fn written_names(board: &Board) -> BTreeSet<&str> {
@@ -267,6 +270,9 @@ impl History {
         if let Some(error) = self.journal_error() {
             return Err(Unreadable::NoJournal(error));
         }
+        if self.recent.is_none() {
+            tokio::time::sleep(duration((self.earlier.started + VISIBLE_AFTER - now()).min(VISIBLE_AFTER))).await;
+        }
         let mut past = self.read_open(book, group, until).await.map_err(|error| match error {
             Unreadable::Loading(text) if self.lacks_journal() => Unreadable::NoJournal(text),
             other => other,
@@ -274,7 +280,10 @@ impl History {
         if past.evaluated.is_none() && past.of_other_groups.is_none() {
             past.of_other_groups = self.last_evaluation(since).await?;
         }
-        if Box::pin(self.has_thanos_gone_on(group, &past, until)).await {
+        if past.evaluated.is_none() && past.old_series.is_none() {
+            Box::pin(self.read_first_results((book, group), &mut past, until)).await?;
+        }
+        if Box::pin(self.has_thanos_gone_on(group, &past, until)).await? {
             tracing::info!(
                 group = group.id,
                 "Thanos has evaluated the group since its last progress, so it does not catch up"
@@ -289,7 +298,7 @@ impl History {
     pub(crate) async fn last_known_alerts(&self, group: &GroupEntry) -> Option<Saved> {
         let recent = self.recent.as_deref().filter(|recent| recent.journal.is_open())?.last_known();
         let names = names_of(group, "alertname", |rule| rule.alerting.is_some())?;
-        let now = crate::clock::now();
+        let now = now();
         let marks =
             self.latest(Some(&recent), self.own(&progress_matchers(group)), TimeRange::new(0, now)).await.ok()?;
         let evaluated = self.past_of(marks, now).evaluated.unwrap_or(now);
@@ -449,7 +458,7 @@ impl History {
             return None;
         }
         let text = format!("count({})", selector_text(&self.own(&[Matcher::equal(METRIC_NAME, EVALUATED)])));
-        let answer = self.client.query(Query::instant("probe", &text, crate::clock::now())).await.ok()?;
+        let answer = self.client.query(Query::instant("probe", &text, now())).await.ok()?;
         let lack = answer.missing.into_iter().find(|lack| lack.endpoint.is_some() && self.is_own(lack));
         self.is_reached.fetch_or(lack.is_none(), Ordering::Relaxed);
         lack
@@ -620,16 +629,25 @@ impl History {
     }
 
     async fn query(&self, matchers: Vec<Matcher>, range: TimeRange) -> Result<Vec<Sample>, Unreadable> {
-        let selector = selector_text(&matchers);
-        let (t, lookback) = (range.maxt, range.maxt - range.mint);
+        let mut answer = self.last_samples(&matchers, range).await?;
+        // One source has all series of a group, so the missing ones matter only if nothing was found. Most groups have no alerts.
+        let is_first = self.recent.is_none() && self.stores_progress && matchers[0].value() == EVALUATED;
+        match answer.missing.pop().filter(|_| is_first && answer.samples.is_empty()) {
+            Some(lack) => Err(Unreadable::Incomplete(lack.text)),
+            None => Ok(answer.samples),
+        }
+    }
+
+    /// Asks a query service for the last sample of each series in the range, with its own time.
+    async fn last_samples(&self, matchers: &[Matcher], range: TimeRange) -> Result<Answer, Failure> {
+        let selector = selector_text(matchers);
+        let t = range.maxt;
+        let lookback = range.maxt - range.mint;
         // Unlike a range, an instant selector respects stale markers.
         let ask = async |text: &str| self.client.query(Query { lookback, ..Query::instant("restore", text, t) }).await;
         let mut answer = ask(&selector).await?;
         if answer.samples.is_empty() {
-            // One source has all series of a group, so the missing ones matter only if nothing was found. Most groups have no alerts.
-            let is_first = self.recent.is_none() && self.stores_progress && matchers[0].value() == EVALUATED;
-            let missing = answer.missing.pop().filter(|_| is_first);
-            return missing.map_or(Ok(Vec::new()), |lack| Err(Unreadable::Incomplete(lack.text)));
+            return Ok(answer);
         }
         let times = ask(&format!("timestamp({selector})")).await?.samples.into_iter();
         let unnamed = |labels: &Labels| labels.without(|name| name == METRIC_NAME);
@@ -637,6 +655,6 @@ impl History {
         for sample in &mut answer.samples {
             sample.t = times.get(&unnamed(&sample.labels)).map_or(t, |seconds| (seconds * 1_000.0).round() as i64);
         }
-        Ok(answer.samples)
+        Ok(answer)
     }
 }

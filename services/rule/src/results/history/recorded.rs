@@ -30,6 +30,27 @@ impl History {
         Ok(self.marks(self.recent.as_deref(), &matchers, range).await?.iter().map(|mark| mark.t).max())
     }
 
+    /// Reads [`Past::earlier`] for a group whose process has died in a catch-up before it stored any progress.
+    pub(super) async fn read_first_results(
+        &self,
+        (book, group): (&Book, &GroupEntry),
+        past: &mut Past,
+        until: i64,
+    ) -> Result<(), Unreadable> {
+        let Some(time) = past.of_other_groups else { return Ok(()) };
+        let evaluated = Some(group.schedule.latest(time));
+        let mut assumed = Past { evaluated, stored_at: time - group.schedule.interval, ..Past::default() };
+        if self.interrupted_at(group, &assumed, until).await?.is_none() {
+            return Ok(());
+        }
+        match self.recent.as_deref() {
+            Some(recent) => self.read_recorded(recent, (book, group), &mut assumed, until).await?,
+            None => self.query_recorded((book, group), &mut assumed, until).await?,
+        }
+        past.earlier = assumed.earlier;
+        Ok(())
+    }
+
     /// Reports that the results of such a process cannot be read.
     pub(super) fn report_unread(&self, group: &GroupEntry, past: &Past, error: &str) {
         let text = format!(
@@ -90,13 +111,14 @@ impl History {
             let last = self.interrupted_at(group, past, until).await?.unwrap_or(0).max(evaluated + interval);
             remove_continued(&mut stored, last - offset);
         }
-        past.earlier = self.earlier_results(stored);
+        past.earlier = self.earlier_results(stored, &Labels::empty());
         Ok(())
     }
 
-    /// Joins the periods of the stored series that differ only in labels that the ruler or the destination sets.
-    pub(super) fn earlier_results(&self, stored: Vec<(Labels, Vec<TimeRange>)>) -> EarlierResults {
-        let ignored = self.unstored_labels();
+    /// Joins the periods of the stored series that differ only in labels that the ruler sets, or that the destination has `added`.
+    pub(super) fn earlier_results(&self, stored: Vec<(Labels, Vec<TimeRange>)>, added: &Labels) -> EarlierResults {
+        let mut ignored = self.unstored_labels();
+        ignored.extend(added.iter().map(|(name, _)| name.to_owned()));
         let mut earlier = EarlierResults { external: self.external.clone(), ignored, ..EarlierResults::default() };
         for (labels, periods) in stored {
             let key = labels.without(|name| earlier.ignored.iter().any(|ignored| ignored == name));

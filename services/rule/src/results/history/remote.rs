@@ -46,7 +46,8 @@ impl History {
             Ok(Ok(stored)) => {
                 let mut stored = stored.concat();
                 remove_continued(&mut stored, interrupted_at.filter(|_| has_others).unwrap_or(until) - offset);
-                past.earlier = self.earlier_results(stored);
+                let added = self.added_labels(group).await.unwrap_or_default();
+                past.earlier = self.earlier_results(stored, &added);
             }
             _ if interrupted_at.is_none() => {}
             Ok(Err(Failure::Unavailable(error))) => return Err(Unreadable::Unavailable(error)),

@@ -6,39 +6,91 @@
 //! For example, the progress is 12:00:00, and a series has a sample at that time. Its last one is that of 15:00:17. The ruler begins with the
 //! present.
 //!
-//! The invariant: without such evidence, the progress counts, so that no missed time is left out.
+//! The invariant: without such evidence, the progress counts, so that no missed time is left out. While the evidence cannot be read, neither
+//! can the past, and the group evaluates only the present.
 
-use super::{History, Past, names_of};
+use super::{History, Past, Unreadable, names_of};
 use crate::book::GroupEntry;
-use farview_model::time::unix_millis;
+use crate::client::Failure;
+use crate::client::missing_input::MissingInput;
+use crate::clock::now;
+use farview_model::time::{rfc3339_seconds, unix_millis};
 use farview_model::{METRIC_NAME, Matcher, TimeRange};
 use farview_rules::ALERTS_FOR_STATE;
+use farview_storeapi::Role;
 use std::collections::HashSet;
 use std::time::Duration;
 
-/// Maximum time for which the queries delay the first evaluation.
+/// Maximum time for which the queries delay the first evaluation. Later attempts do not delay any, and have no limit.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for which Thanos has to run before its results are in blocks, in ms.
+const IN_BLOCKS_AFTER: i64 = 3_600_000;
 /// Number of metrics with results after which the other ones of a group are not read.
 const ENOUGH_METRICS: usize = 3;
 
 impl History {
     /// Returns whether Thanos has evaluated the group between its stored progress and the time `until`, in ms.
-    pub(super) async fn has_thanos_gone_on(&self, group: &GroupEntry, past: &Past, until: i64) -> bool {
-        let Some(progress) = past.evaluated.or(past.of_other_groups) else { return false };
+    pub(super) async fn has_thanos_gone_on(
+        &self,
+        group: &GroupEntry,
+        past: &Past,
+        until: i64,
+    ) -> Result<bool, Unreadable> {
+        let Some(progress) = past.evaluated.or(past.of_other_groups) else { return Ok(false) };
         // The progress may be that of a replica or another member, which has run beside Thanos.
         let later = progress.max(past.stored_at).saturating_add(group.schedule.interval.saturating_mul(2));
         if until <= later {
-            return false;
+            return Ok(false);
         }
         let segments = std::fs::read_dir(self.folder.join("wal")).into_iter().flatten().flatten();
         let mut changes = segments.filter_map(|segment| segment.metadata().ok()?.modified().ok());
-        changes.any(|time| (later..=until).contains(&unix_millis(time)))
-            || tokio::time::timeout(TIMEOUT, self.has_other_times(group, past, until)).await == Ok(Some(true))
+        if changes.any(|time| (later..=until).contains(&unix_millis(time))) {
+            return Ok(true);
+        }
+        let has_blocks = until - later > IN_BLOCKS_AFTER;
+        let mut missing = Vec::new();
+        let limit = if until + TIMEOUT.as_millis() as i64 > now() { TIMEOUT } else { Duration::MAX };
+        let found = tokio::time::timeout(limit, self.has_other_times(group, past, until, &mut missing)).await;
+        let has_results = |lack: &MissingInput| match lack.endpoint.as_ref().map(|data| Role::of(&data.component)) {
+            Some(Role::Store) => has_blocks,
+            Some(Role::Receive) => self.recent.is_none(),
+            _ => false,
+        };
+        match found {
+            Ok(Ok(true)) => Ok(true),
+            // Without remote write, the results of a short time were lost with the volume.
+            _ if self.recent.is_some() && !has_blocks => Ok(false),
+            Ok(Ok(false)) => {
+                missing.into_iter().find(has_results).map_or(Ok(false), |lack| Err(Unreadable::Incomplete(lack.text)))
+            }
+            Ok(Err(Failure::Unavailable(error))) => Err(Unreadable::Unavailable(error)),
+            // No attempt would succeed.
+            Ok(Err(Failure::Rejected(error))) => {
+                let text = format!(
+                    "the group {} catches up from {} although its results cannot be read; if Thanos has evaluated it since then, these \
+                     times count twice",
+                    group.id,
+                    rfc3339_seconds(progress)
+                );
+                tracing::warn!(error, "{text}");
+                self.notices.lock().insert(text);
+                Ok(false)
+            }
+            Err(_) => Err(Unreadable::Incomplete("the query for its last results is slow".to_owned())),
+        }
     }
 
-    /// Returns whether a series of the last evaluation goes on at times that are not those of the group.
-    async fn has_other_times(&self, group: &GroupEntry, past: &Past, until: i64) -> Option<bool> {
-        let last = past.evaluated? - past.query_offset.unwrap_or(group.query_offset);
+    /// Returns whether a series of the last evaluation goes on at times that are not those of the group. Adds the sources that the
+    /// answers lack to `missing`.
+    async fn has_other_times(
+        &self,
+        group: &GroupEntry,
+        past: &Past,
+        until: i64,
+        missing: &mut Vec<MissingInput>,
+    ) -> Result<bool, Failure> {
+        let Some(evaluated) = past.evaluated else { return Ok(false) };
+        let last = evaluated - past.query_offset.unwrap_or(group.query_offset);
         let interval = group.schedule.interval;
         // A process that was killed, or had no journal, has stored results beyond its progress.
         let is_own_time = |time: i64| {
@@ -51,13 +103,16 @@ impl History {
         let recording = group.group.rules.iter().filter(|rule| rule.alerting.is_none());
         let mut compared = 0;
         for matchers in recording.map(|rule| vec![Matcher::equal(METRIC_NAME, &rule.name)]).chain(alerts) {
-            let before = self.query(self.own(&matchers), TimeRange::new(last - interval, last)).await.ok()?;
+            let before = self.last_samples(&self.own(&matchers), TimeRange::new(last - interval, last)).await?;
+            missing.extend(before.missing);
             let own: HashSet<_> =
-                before.iter().filter(|sample| sample.t == last).map(|sample| &sample.labels).collect();
+                before.samples.iter().filter(|sample| sample.t == last).map(|sample| &sample.labels).collect();
             if own.is_empty() {
                 continue;
             }
-            let mut later = self.query(self.own(&matchers), TimeRange::new(last, until)).await.ok()?;
+            let answer = self.last_samples(&self.own(&matchers), TimeRange::new(last, until)).await?;
+            missing.extend(answer.missing);
+            let mut later = answer.samples;
             // A sample has the time `until` if its own one could not be read.
             later.retain(|sample| {
                 (last + interval + 1..until).contains(&sample.t)
@@ -66,9 +121,9 @@ impl History {
             });
             compared += 1;
             if !later.is_empty() || compared == ENOUGH_METRICS {
-                return Some(!later.is_empty());
+                return Ok(!later.is_empty());
             }
         }
-        Some(false)
+        Ok(false)
     }
 }
