@@ -38,10 +38,14 @@ tests:
   - name: FarviewRuleEvaluationsFail
     input_series:
       - {series: 'prometheus_rule_evaluation_failures_total{job="farview-rule"}', values: 0+1x60}
+      - {series: 'prometheus_rule_evaluation_failures_total{job="farview-rule", rule_group="broken"}', values: 0+1x60}
+      - {series: 'farview_rule_evaluation_errors_total{job="farview-rule", rule_group="broken"}', values: 0+1x60}
     promql_expr_test:
-      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+      - expr: count by (alertname, cause) (ALERTS{alertstate="firing"})
         eval_time: 40m
-        exp_samples: [{labels: '{alertname="FarviewRuleEvaluationsFail"}', value: 1}]
+        exp_samples:
+          - {labels: '{alertname="FarviewRuleEvaluationsFail", cause="error"}', value: 1}
+          - {labels: '{alertname="FarviewRuleEvaluationsFail", cause="missing_data"}', value: 1}
   - name: FarviewRuleEvaluationsMissed
     input_series:
       - {series: 'prometheus_rule_group_iterations_missed_total{job="farview-rule"}', values: 0x30 5x30}

@@ -7,7 +7,7 @@ use farview_testkit::until;
 use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_missing_receiver_inhibits_the_absent_alerts_of_its_ruler() {
+async fn an_outage_inhibits_the_alerts_that_follow_from_it() {
     let dir = tempfile::tempdir().unwrap();
     let rules = std::fs::read_to_string(repository().join("kustomize/examples/agents/inhibit-rules.yaml")).unwrap();
     let keys = format!("route: {{receiver: nobody}}\n{rules}");
@@ -26,4 +26,15 @@ async fn a_missing_receiver_inhibits_the_absent_alerts_of_its_ruler() {
     assert_eq!(count("inhibited=false").await, 6);
     send(json!({"alertname": "FarviewRuleDataMissing", "ruler": "global", "source": "receive"})).await;
     until("four alerts are inhibited", async || count("inhibited=false").await == 3).await;
+
+    send(json!({"alertname": "FarviewSourcesMissing"})).await;
+    send(json!({"alertname": "FarviewReceiveErrors"})).await;
+    for cause in ["error", "missing_data"] {
+        send(json!({"alertname": "FarviewRuleEvaluationsFail", "cause": cause})).await;
+    }
+    assert_eq!(count("inhibited=false").await, 5);
+    assert_eq!(count("inhibited=false&filter=cause=error").await, 1);
+    send(json!({"alertname": "FarviewRuleDataMissing", "ruler": "global", "source": "bucket"})).await;
+    let errors = "inhibited=false&filter=alertname=FarviewReceiveErrors";
+    until("the bucket explains the errors", async || count(errors).await == 0).await;
 }

@@ -20,7 +20,11 @@ groups:
           description: No rules are evaluated, and their alerts expire in Alertmanager.
           runbook_url: docs/guides/runbooks.md#farviewrulealldown
       - alert: FarviewRuleEvaluationsFail
-        expr: sum by (rule_group) (rate(prometheus_rule_evaluation_failures_total{job="farview-rule"}[5m])) > 0
+        # With the label `cause`, an outage can inhibit this alert without hiding a rule that is broken.
+        expr: |-
+          label_replace(sum by (rule_group) (rate(farview_rule_evaluation_errors_total{job="farview-rule"}[5m])) > 0, "cause", "error", "", "")
+          or on (rule_group)
+          label_replace(sum by (rule_group) (rate(prometheus_rule_evaluation_failures_total{job="farview-rule"}[5m])) > 0, "cause", "missing_data", "", "")
         for: 10m
         labels: {severity: critical}
         annotations:

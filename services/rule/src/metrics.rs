@@ -27,6 +27,7 @@ struct ByGroup {
 #[derive(Debug)]
 pub(crate) struct All {
     groups: ByGroup,
+    errors: By<2, Counter>,
     group_duration: Histogram,
     with_warnings: By<1, Counter>,
     pub(crate) evaluation_duration: Histogram,
@@ -123,6 +124,11 @@ impl Metrics {
     pub(crate) fn register(r: &mut Registry) -> Self {
         Self(Arc::new(All {
             groups: ByGroup::register(r.sub_registry_with_prefix("prometheus_rule")),
+            errors: new(
+                r,
+                "farview_rule_evaluation_errors",
+                "Number of evaluations that failed for another reason than missing data",
+            ),
             alerts: AlertMetrics::register(r.sub_registry_with_prefix("thanos_alert")),
             group_duration: add(
                 r,
@@ -175,6 +181,7 @@ impl Metrics {
         GroupMetrics {
             evaluations: all.evaluations.get_or_create_owned(&labels),
             failures: all.failures.get_or_create_owned(&labels),
+            errors: self.errors.get_or_create_owned(&labels),
             with_warnings: self.with_warnings.get_or_create_owned(&[labels[1].clone()]),
             iterations: all.iterations.get_or_create_owned(&labels),
             missed: all.missed.get_or_create_owned(&labels),
@@ -194,7 +201,7 @@ impl Metrics {
     ) {
         let (kept, all) = (after.map(Self::labels).collect::<std::collections::HashSet<_>>(), &self.groups);
         for labels in before.map(Self::labels).filter(|labels| !kept.contains(labels)) {
-            for counters in [&all.evaluations, &all.failures, &all.iterations, &all.missed] {
+            for counters in [&all.evaluations, &all.failures, &self.errors, &all.iterations, &all.missed] {
                 counters.remove(&labels);
             }
             for gauges in [&all.interval, &all.rules, &all.last_time, &all.last_duration, &all.last_samples] {
@@ -208,6 +215,7 @@ impl Metrics {
 pub(crate) struct GroupMetrics {
     pub(crate) evaluations: Counter,
     pub(crate) failures: Counter,
+    pub(crate) errors: Counter,
     pub(crate) with_warnings: Counter,
     iterations: Counter,
     missed: Counter,

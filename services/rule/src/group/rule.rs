@@ -471,6 +471,7 @@ impl RuleRun {
         drop(status);
         let Output { mut samples, provisional, template_errors, template_expansions } = output.inspect_err(|_| {
             scope.metrics.failures.inc();
+            scope.metrics.errors.inc();
             self.publish();
         })?;
         shared.metrics.template_expansions.inc_by(template_expansions);
