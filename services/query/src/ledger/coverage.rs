@@ -240,7 +240,9 @@ fn may_be_replica(other: &EndpointInfo, record: &Record, labels: &Labels, origin
 /// Reports whether external labels are probably those of pushed series.
 pub(crate) fn is_of_receiver(labels: &Labels) -> bool {
     labels.iter().any(|(name, value)| {
-        name == "tenant_id" || name.starts_with("receive") || name.ends_with("replica") && value.contains("receive")
+        name == farview_series::TENANT_LABEL
+            || name.starts_with("receive")
+            || name.ends_with("replica") && value.contains("receive")
     })
 }
 

@@ -4,7 +4,7 @@
 
 use crate::ledger::is_of_receiver;
 use farview_model::{Labels, MatchOp, Matcher, OpenDeletion, Samples, TimeRange};
-use farview_series::{AggrChunk, ChunkSeries, Source};
+use farview_series::{AggrChunk, ChunkSeries, Source, TENANT_LABEL};
 use farview_storeapi::{EndpointInfo, Role, SelectRequest};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -176,7 +176,7 @@ impl<'a> SourceTagger<'a> {
 ///
 /// A receiver can have late samples between those of a block. As different sources, one of the two would only fill the gaps of the other. And the
 /// gaps of a replica would depend on which of its chunks a sidecar and a store have sent.
-pub(crate) fn join_copies(ChunkSeries { chunks, .. }: &mut ChunkSeries) {
+pub(crate) fn join_copies(ChunkSeries { labels, chunks }: &mut ChunkSeries) {
     let mut sources: Vec<Arc<Source>> = Vec::new();
     let may_join = |source: &&Arc<Source>| source.resolution == 0 && !OpenDeletion::is_exempt_source(&source.endpoint);
     for source in chunks.iter().filter_map(|chunk| chunk.source.as_ref()).filter(may_join) {
@@ -184,6 +184,7 @@ pub(crate) fn join_copies(ChunkSeries { chunks, .. }: &mut ChunkSeries) {
             sources.push(Arc::clone(source));
         }
     }
+    let is_mixed = sources.iter().any(|source| source.replica.len() != sources[0].replica.len());
     let is_pushed = |source: &Source| source.endpoint.starts_with(JOURNAL);
     sources.sort_by(|a, b| is_pushed(a).cmp(&is_pushed(b)).then_with(|| b.cmp(a)));
     while let Some(own) = sources.pop() {
@@ -195,6 +196,25 @@ pub(crate) fn join_copies(ChunkSeries { chunks, .. }: &mut ChunkSeries) {
             }
             !is_copy
         });
+    }
+    if is_mixed && labels.get(TENANT_LABEL).is_some() {
+        name_receivers(chunks);
+    }
+}
+
+/// Gives the [labels of pods](Source::is_pod_label) a name that shows a receiver, so that their shares of a series are united.
+fn name_receivers(chunks: &mut [AggrChunk]) {
+    let raw = chunks.iter().filter_map(|chunk| chunk.source.clone()).filter(|source| source.resolution == 0);
+    let all = BTreeSet::from_iter(raw);
+    for source in &all {
+        let is_of_pod = |name, value| Source::is_pod_label(name, value, all.iter().map(|other| &other.replica));
+        let rename = |(name, value)| (format!("{}{name}", if is_of_pod(name, value) { "receive_" } else { "" }), value);
+        let renamed = Arc::new(Source {
+            replica: Labels::from_pairs(source.replica.iter().map(rename)),
+            ..Source::clone(source)
+        });
+        let own = chunks.iter_mut().filter_map(|chunk| chunk.source.as_mut()).filter(|own| *own == source);
+        own.for_each(|own| own.clone_from(&renamed));
     }
 }
 
@@ -297,6 +317,10 @@ mod tests {
 
     /// Returns the combined times of sources, each with its endpoint, its replica and the times of its chunks.
     fn combined(sources: &[(&str, &str, &[&[i64]])], range: TimeRange) -> Vec<i64> {
+        combined_with(&Labels::empty(), sources, range)
+    }
+
+    fn combined_with(labels: &Labels, sources: &[(&str, &str, &[&[i64]])], range: TimeRange) -> Vec<i64> {
         let mut merge = Merge::new(sources.len());
         for (input, (endpoint, replica, chunks)) in sources.iter().enumerate() {
             let samples = |times: &[i64]| Samples {
@@ -305,7 +329,7 @@ mod tests {
                 ..Samples::default()
             };
             let chunks = chunks.iter().flat_map(|times| AggrChunk::pack(&samples(times)).unwrap()).collect();
-            let mut series = vec![ChunkSeries { labels: Labels::empty(), chunks }];
+            let mut series = vec![ChunkSeries { labels: labels.clone(), chunks }];
             let part = Subrequest { matchers: Vec::new(), replica: Some(Labels::from_pairs([("replica", replica)])) };
             SourceTagger::new(endpoint, &part, &[]).tag(&mut series);
             merge.feed(input, series).unwrap();
@@ -315,6 +339,18 @@ mod tests {
         join_copies(&mut series);
         SeriesReader::new("", DedupFunc::Fill).read(&series.chunks, range, &mut samples).unwrap();
         samples.timestamps
+    }
+
+    #[test]
+    fn receivers_that_take_turns_are_united_but_a_server_and_a_merged_block_are_not() {
+        let [even, odd] = [0, 30_000].map(|phase| Vec::from_iter((0..30).map(|n| n * 60_000 + phase)));
+        for (label, replica, is_united) in
+            [(TENANT_LABEL, "r-0", true), (TENANT_LABEL, "b", false), ("cluster", "r-0", false)]
+        {
+            let labels = Labels::from_pairs([(label, "a")]);
+            let times = combined_with(&labels, &[("1", replica, &[&even]), ("2", "", &[&odd])], TimeRange::ALL);
+            assert_eq!(times.len() == 60, is_united, "{label} {replica}");
+        }
     }
 
     #[test]

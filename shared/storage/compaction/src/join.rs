@@ -4,7 +4,7 @@ use crate::input::{BlockReader, InputChunk};
 use crate::{CompactionError, Overlap};
 use farview_block::BlockId;
 use farview_model::{Labels, Samples, TimeRange};
-use farview_series::{AggrChunk, ChunkData, DedupFunc, Source, combine_replicas, merge_overlaps};
+use farview_series::{AggrChunk, ChunkData, DedupFunc, Source, TENANT_LABEL, combine_replicas, merge_overlaps};
 use farview_tsdb::ChunkError;
 use std::sync::Arc;
 
@@ -22,7 +22,10 @@ impl Joiner {
         let without_receiver = |BlockReader { external, .. }: &BlockReader| {
             let differs = |name: &str| inputs.iter().any(|other| other.external.get(name) != external.get(name));
             external.without(|name| {
-                Source::is_receiver_label(name, external.get(name).unwrap_or_default()) && differs(name)
+                let value = external.get(name).unwrap_or_default();
+                let all = inputs.iter().map(|input| &input.external);
+                let is_of_pod = external.get(TENANT_LABEL).is_some() && Source::is_pod_label(name, value, all);
+                is_of_pod || Source::is_receiver_label(name, value) && differs(name)
             })
         };
         let senders = Vec::from_iter(inputs.iter().map(without_receiver));

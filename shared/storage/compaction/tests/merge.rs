@@ -290,16 +290,22 @@ async fn prometheus_reads_a_merged_block() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn all_samples_of_receivers_are_kept_but_not_those_of_two_servers() {
-    for (label, expected) in [("receive_replica", 200), ("prometheus_replica", 100)] {
+    for (label, values, expected) in [
+        ("receive_replica", ["0", "1"], 200),
+        ("prometheus_replica", ["0", "1"], 100),
+        ("replica", ["r-0", ""], 200),
+        ("replica", ["r-0", "r-1"], 100),
+    ] {
         let folder = tempfile::tempdir().unwrap();
         let inputs = [0, 1].map(|replica| {
             let mut all = Samples::default();
             (0..100).for_each(|step| all.push(START + step * STEP + step + 3_000 * replica, 1.0));
             let series = [(labels(0), AggrChunk::pack(&all).unwrap())].into();
             let mut meta = BlockMeta::clone(&common::write(folder.path(), &series));
-            let external = [(label.to_owned(), replica.to_string()), ("receive".to_owned(), "true".to_owned())];
-            meta.thanos =
-                Some(ThanosMeta { labels: external.into_iter().collect(), ..meta.thanos.unwrap_or_default() });
+            let external = [(label, values[replica as usize]), ("receive", "true"), ("tenant_id", "t")];
+            let external = external.into_iter().filter(|(_, value)| !value.is_empty());
+            let external = external.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            meta.thanos = Some(ThanosMeta { labels: external.collect(), ..meta.thanos.unwrap_or_default() });
             input(&Arc::new(meta), replica as usize)
         });
         let options = Options { overlap: Overlap::Fill, ..Options::default() };
