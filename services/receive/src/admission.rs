@@ -12,7 +12,7 @@ use axum::http::StatusCode;
 use farview_head::{SeriesRef, Stream};
 use farview_journal::{Explosion, Growth, Journal};
 use farview_model::time::rfc3339_seconds;
-use farview_model::{Labels, Slots, TimeRange};
+use farview_model::{Labels, Matcher, Slots, TimeRange};
 use farview_storeapi::{Notice, SelectRequest, notice};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashSet};
@@ -234,6 +234,27 @@ fn fair_share(usage: impl Iterator<Item = u64>, mut capacity: u64) -> Option<u64
     None
 }
 
+/// Returns the number of series that restricted ones have to leave alone: the active ones among them, and those that the other targets had
+/// when the restrictions began. A target that is away gets its series back for as long as they are in memory.
+fn count_reserved(own: &[Arc<Restriction>], streams: &[Arc<Stream>], active_since: i64) -> usize {
+    let mut held = 0;
+    let mut active = 0;
+    for stream in streams {
+        for (at, one) in own.iter().enumerate() {
+            let labels = one.series.labels().without(|name| stream.external().get(name).is_some());
+            let matchers = Vec::from_iter(labels.iter().map(|(name, value)| Matcher::equal(name, value)));
+            let is_first =
+                |series: &SeriesRef<'_>| own.iter().position(|one| one.series.includes(series.pairs())) == Some(at);
+            for series in stream.select(&matchers, TimeRange::ALL, Slots::ALL).iter().filter(is_first) {
+                held += 1;
+                active += usize::from(!series.has_ended() && series.range().maxt >= active_since);
+            }
+        }
+    }
+    let spared = own.iter().map(|one| one.spared).min().unwrap_or(0);
+    active + spared.min(count(streams).saturating_sub(held))
+}
+
 /// Adds restrictions for a tenant that exceeds its share.
 fn restrict(
     restrictions: &mut Vec<Arc<Restriction>>,
@@ -252,9 +273,12 @@ fn restrict(
     // Beside restricted series that exist, a configured limit leaves the others room for a tenth of it.
     let spared = own.iter().map(|one| one.spared).min().filter(|_| share.limit != Limit::Memory);
     let room = spared.map_or(share.series, |spared| share.series.min(spared + share.series / 10));
-    let live = if share.counts_ended { others.len() } else { growth::count_live(&others) };
+    let live = if share.counts_ended { others.len() } else { growth::count_live(&others, &ended) };
     let is_too_large = live > room || others.len() > 2 * share.series;
     let mut causes = growth::grown_targets(&others, &ended, share.series / if is_too_large { 100 } else { 10 });
+    if causes.is_empty() && is_too_large {
+        causes = growth::grown_targets(&growth::without_new_targets(&others), &ended, share.series / 10);
+    }
     if causes.is_empty() && is_too_large {
         causes.extend(growth::of_all_targets(&others));
     }
@@ -301,12 +325,24 @@ impl Admission {
         let mut by_tenant: BTreeMap<String, Vec<Arc<Stream>>> = BTreeMap::new();
         streams.iter().for_each(|stream| by_tenant.entry(tenant_of(stream)).or_default().push(Arc::clone(stream)));
 
-        let exceeded = self.exceeded_shares(&by_tenant, tenants, now, in_all_slots);
-        let mut restrictions = self.verdict.load().restrictions.clone();
+        let since = self.active_since(&by_tenant, now);
+        let exceeded = self.exceeded_shares(&by_tenant, tenants, &since, &in_all_slots);
+        let verdict = self.verdict.load();
+        let room = |tenant: &str| {
+            let Some(streams) = by_tenant.get(tenant) else { return u64::MAX };
+            let mut own = verdict.of(tenant);
+            own.retain(|one| one.limit != Limit::Memory);
+            let reserved = in_all_slots(count_reserved(&own, streams, since[tenant]));
+            tenants.limits(tenant).head_series.saturating_sub(reserved)
+        };
+        let mut rooms = BTreeMap::new();
+        let mut restrictions = verdict.restrictions.clone();
         restrictions.retain(|one| {
             let is_raised =
                 matches!(one.limit, Limit::Series(limit) if tenants.limits(&one.tenant).head_series > limit);
-            review(one, exceeded.contains_key(&*one.tenant), is_raised, now)
+            let is_free = one.is_in_force() && !exceeded.contains_key(&*one.tenant);
+            let room = is_free.then(|| *rooms.entry(one.tenant.clone()).or_insert_with(|| room(&one.tenant)));
+            review(one, room, is_raised, now)
         });
         let mut searched = self.searched.lock();
         searched.retain(|tenant, _| exceeded.contains_key(tenant.as_str()));
@@ -342,12 +378,11 @@ impl Admission {
         &self,
         by_tenant: &'a BTreeMap<String, Vec<Arc<Stream>>>,
         tenants: &Tenants,
-        now: i64,
+        since: &BTreeMap<String, i64>,
         in_all_slots: impl Fn(usize) -> u64,
     ) -> BTreeMap<&'a str, Share> {
         let all = || by_tenant.values();
         let capacity = self.max_memory / BYTES_PER_SERIES;
-        let since = self.active_since(by_tenant, now);
         let active = |(tenant, streams): (&String, &Vec<Arc<Stream>>)| count_active(streams, since[tenant]) as u64;
         // Counting the active series takes time.
         let by_series = fair_share(all().map(|streams| count(streams) as u64), capacity)
@@ -371,18 +406,19 @@ impl Admission {
     }
 }
 
-/// Updates a restriction in a round. Returns whether it is kept.
-fn review(restriction: &Restriction, is_exceeded: bool, is_raised: bool, now: i64) -> bool {
+/// Updates a restriction in a round. `room` is the number of series that it may admit, unless its tenant exceeds a share. Returns whether it
+/// is kept.
+fn review(restriction: &Restriction, room: Option<u64>, is_raised: bool, now: i64) -> bool {
     let mut state = restriction.state.lock();
     if let Some(lifted) = state.lifted {
         return now - lifted < MENTIONED_FOR;
     }
-    if is_exceeded {
-        (state.needed, state.allowance) = (now, 0);
-    } else {
-        state.allowance = (state.allowance + ALLOWANCE.0).min(ALLOWANCE.1);
+    let most = room.unwrap_or(0).min(ALLOWANCE.1.into()) as u32;
+    state.allowance = (state.allowance + ALLOWANCE.0).min(most);
+    if room.is_none() {
+        state.needed = now;
     }
-    if !is_exceeded && is_raised || now - state.needed >= LIFTED_AFTER {
+    if room.is_some() && is_raised || now - state.needed >= LIFTED_AFTER {
         tracing::info!(
             tenant = restriction.tenant,
             since = rfc3339_seconds(restriction.since),
@@ -410,12 +446,65 @@ mod tests {
         assert_eq!([share(&[10, 90]), share(&[10, 91]), share(&[80, 10, 60])], [None, Some(90), Some(45)]);
     }
 
-    #[test]
-    fn ended_series_make_room_for_a_corrected_sender_but_not_for_another_explosion() {
+    fn with_limit_of_100() -> Tenants {
         let config = farview_config::parse::<Config>(vec![
             "--receive.limits-config=write: {default: {head_series_limit: 100}}".to_owned(),
         ]);
-        let tenants = Tenants::new(config.unwrap().tenants, Metrics::register(&mut Default::default())).unwrap();
+        Tenants::new(config.unwrap().tenants, Metrics::register(&mut Default::default())).unwrap()
+    }
+
+    /// Gives some series of a pod a sample.
+    fn scrape(head: &Head, pod: &str, ids: std::ops::Range<usize>, time: i64, value: f64) {
+        let mut out = RecordWriter::new(&with_limit_of_100().external_labels("t").unwrap());
+        let mut points = Vec::new();
+        point::put_sample(&mut points, time, 0, value);
+        for id in ids {
+            out.series(&key(&Labels::from_pairs([(METRIC_NAME, "m"), ("pod", pod), ("id", &id.to_string())])), &points);
+        }
+        head.add(0, &out.finish(), Slots::ALL).unwrap();
+    }
+
+    const STALE: f64 = f64::from_bits(farview_model::STALE_NAN_BITS);
+
+    #[test]
+    fn a_restricted_target_does_not_get_the_room_of_one_that_is_away() {
+        let head = Head::new(0);
+        let admission = Admission::new(1 << 30);
+        let admitted = |now: i64| {
+            admission.decide(head.streams(), &with_limit_of_100(), now, |own| own as u64);
+            let [restriction] = &admission.verdict.load().of("t")[..] else { panic!("one restriction is expected") };
+            (0..100).filter(|_| restriction.admit(now)).count()
+        };
+        scrape(&head, "healthy", 0..40, 0, 1.0);
+        scrape(&head, "flood", 0..5, 0, 1.0);
+        scrape(&head, "flood", 0..65, 5 * MINUTE, 1.0);
+        assert_eq!(admitted(5 * MINUTE), 0);
+        scrape(&head, "healthy", 0..40, 6 * MINUTE, STALE);
+        assert_eq!(admitted(6 * MINUTE), 0);
+        scrape(&head, "flood", 0..8, 7 * MINUTE, STALE);
+        assert_eq!(admitted(7 * MINUTE), 3);
+    }
+
+    #[test]
+    fn a_receiver_that_starts_during_a_rollout_finds_an_earlier_explosion() {
+        let head = Head::new(0);
+        scrape(&head, "flood", 0..10, 0, 1.0);
+        for pod in 0..5 {
+            scrape(&head, &format!("old-{pod}"), 0..10, 0, 1.0);
+            scrape(&head, &format!("old-{pod}"), 0..10, 6 * MINUTE, STALE);
+            scrape(&head, &format!("new-{pod}"), 0..10, 6 * MINUTE, 1.0);
+        }
+        scrape(&head, "flood", 0..60, 5 * MINUTE, 1.0);
+        scrape(&head, "flood", 0..60, 6 * MINUTE, 1.0);
+        let admission = Admission::new(1 << 30);
+        admission.decide(head.streams(), &with_limit_of_100(), 6 * MINUTE, |own| own as u64);
+        let [restriction] = &admission.verdict.load().of("t")[..] else { panic!("one restriction is expected") };
+        assert_eq!(restriction.series.labels().get("pod"), Some("flood"));
+    }
+
+    #[test]
+    fn ended_series_make_room_for_a_corrected_sender_but_not_for_another_explosion() {
+        let tenants = with_limit_of_100();
         let (head, mut out, mut points) =
             (Head::new(0), RecordWriter::new(&tenants.external_labels("t").unwrap()), Vec::new());
         point::put_sample(&mut points, 0, 0, 1.0);

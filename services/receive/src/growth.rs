@@ -58,8 +58,8 @@ fn start_of_newest(series: &[SeriesRef<'_>]) -> Option<i64> {
 /// Returns the number of series whose targets still send samples. Those that a rollout has left without stale markers do not count.
 ///
 /// It takes some time to see that a target has ended. New targets may therefore be the successors of the others of their job, and only the
-/// larger part of each job counts.
-pub(crate) fn count_live(series: &[SeriesRef<'_>]) -> usize {
+/// larger part of each job counts. That does not apply to the successors of targets whose series have `ended`.
+pub(crate) fn count_live(series: &[SeriesRef<'_>], ended: &[SeriesRef<'_>]) -> usize {
     let mut targets: HashMap<Target<'_>, (usize, TimeRange)> = HashMap::new();
     for one in series {
         let (count, times) = targets.entry(target(*one)).or_insert((0, one.range()));
@@ -68,11 +68,21 @@ pub(crate) fn count_live(series: &[SeriesRef<'_>]) -> usize {
     }
     let newest = targets.values().map(|(_, times)| times.maxt).max().unwrap_or(0);
     let is_recent = |time: i64| newest.saturating_sub(time) <= LIVE_FOR;
-    let mut jobs: HashMap<[&str; 2], [usize; 2]> = HashMap::new();
+    let mut jobs: HashMap<[&str; 2], [usize; 3]> = HashMap::new();
+    for own @ [job, .., cluster] in ended.iter().filter(|one| is_recent(one.range().maxt)).map(|one| target(*one)) {
+        jobs.entry([job, cluster]).or_default()[2] += usize::from(!targets.contains_key(&own));
+    }
     for ([job, .., cluster], (count, times)) in targets.into_iter().filter(|(_, (_, times))| is_recent(times.maxt)) {
         jobs.entry([job, cluster]).or_default()[usize::from(is_recent(times.mint))] += count;
     }
-    jobs.into_values().map(|[old, new]| old.max(new)).sum()
+    jobs.into_values().map(|[old, new, ended]| new.max(old + new.min(ended))).sum()
+}
+
+/// Returns the series of the targets that are not new. A rollout can hide that one of these has grown before it.
+pub(crate) fn without_new_targets<'a>(series: &[SeriesRef<'a>]) -> Vec<SeriesRef<'a>> {
+    let since = start_of_newest(series).unwrap_or(0).saturating_sub(SCRAPE_SPREAD);
+    let old: HashSet<_> = series.iter().filter(|one| one.range().mint < since).map(|one| target(*one)).collect();
+    series.iter().copied().filter(|one| old.contains(&target(*one))).collect()
 }
 
 /// Returns the targets that have grown most, if they have added at least `min_growth` series together. The `ended` series tell the usual
@@ -218,7 +228,7 @@ mod tests {
     fn a_rollout_without_stale_markers_is_no_growth() {
         let all = select(&[pods(0..100, 0..10, 0, requests), pods(100..200, 0..10, LATER, requests)]);
         let all = Vec::from_iter(all.iter());
-        assert_eq!((grown_targets(&all, &[], 1).len(), count_live(&all)), (0, 1_000));
+        assert_eq!((grown_targets(&all, &[], 1).len(), count_live(&all, &[])), (0, 1_000));
     }
 
     #[test]
@@ -238,7 +248,7 @@ mod tests {
         let count = |times: &[i64]| {
             let old = [0].iter().chain(times).map(|time| pods(0..7, 0..10, *time, requests));
             let new = times.iter().map(|time| pods(7..11, 0..10, *time, requests));
-            count_live(&Vec::from_iter(select(&Vec::from_iter(old.chain(new))).iter()))
+            count_live(&Vec::from_iter(select(&Vec::from_iter(old.chain(new))).iter()), &[])
         };
         assert_eq!([count(&[LATER]), count(&[LATER, LATER + 2 * LIVE_FOR])], [70, 110]);
     }
@@ -267,6 +277,6 @@ mod tests {
         let all = select(&[of_job("good", 600, 0), of_job("good", 600, LATER), of_job("bad", 450, LATER)]);
         let all = Vec::from_iter(all.iter());
         let cause = of_all_targets(&all).unwrap();
-        assert_eq!((count_live(&all), cause.target, &*cause.label.1), (1_050, vec![("job", "bad")], "instance"));
+        assert_eq!((count_live(&all, &[]), cause.target, &*cause.label.1), (1_050, vec![("job", "bad")], "instance"));
     }
 }
