@@ -300,10 +300,19 @@ impl farview_bootstrap::App for App {
             AnswerLimits { series: limits.request_series, samples: limits.request_samples },
             farview_bootstrap::memory_share(20),
         );
-        let (admission, common) = (Arc::clone(&receiver.admission), labels.clone());
+        let own = Arc::clone(&receiver);
+        let common = labels.clone();
         let store = store.with_labels(labels.own.clone()).with_remarks(Arc::new(move |request: &SelectRequest| {
             let shared = common.shared_journal().map(Notice::info);
-            admission.verdict.load().remarks(request).chain(common.notice(request)).chain(shared).collect()
+            let late = own.deliveries.late_backlogs(Some(request));
+            own.admission
+                .verdict
+                .load()
+                .remarks(request)
+                .chain(common.notice(request))
+                .chain(shared)
+                .chain(late)
+                .collect()
         }));
         let metadata = FederatedServer::new(Arc::new(Metadata(Arc::clone(&receiver))));
         let writes =

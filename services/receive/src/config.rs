@@ -135,6 +135,18 @@ pub(crate) struct OtlpFlags {
         default_value = "UnderscoreEscapingWithSuffixes"
     )]
     pub(crate) strategy: Strategy,
+    /// Label names for attributes such as _a and a..b. Without this flag they are those of Prometheus, and the doctor reports such attributes.
+    #[arg(long = "farview.otlp-label-names", value_name = "NAMES", value_enum)]
+    pub(crate) label_names: Option<LabelNames>,
+}
+
+/// `--farview.otlp-label-names`
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum LabelNames {
+    /// They become `key_a` and `a__b`.
+    Prometheus,
+    /// They become `_a` and `a_b`, as in Thanos 0.41.
+    Thanos,
 }
 
 /// `--receive.otlp-translation-strategy`

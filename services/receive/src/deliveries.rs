@@ -8,6 +8,7 @@
 //! show, and the query services put that together. [`outage`] follows the other series of a sender that is late.
 
 mod gaps;
+mod late;
 mod origins;
 mod outage;
 mod rulers;
@@ -19,7 +20,8 @@ use crate::config::TenantFlags;
 use farview_head::record::{self, RecordWriter, SeriesId};
 use farview_head::{Head, SeriesRef, Stream};
 use farview_model::{Labels, METRIC_NAME, Slots, TimeRange};
-use farview_storeapi::SenderInfo;
+use farview_storeapi::{Notice, SelectRequest, SenderInfo};
+use late::LateBacklogs;
 use origins::Origins;
 use outage::{Interrupted, Outage};
 use parking_lot::Mutex;
@@ -91,6 +93,7 @@ pub(crate) struct Deliveries {
     early: Mutex<BTreeMap<Labels, i64>>,
     /// The outages, and the time of the last search for their series in ms.
     outages: Mutex<(BTreeMap<Key, Outage>, i64)>,
+    late: Mutex<LateBacklogs>,
     /// The result of the last round, and the slots that it has read.
     announced: Mutex<(Vec<SenderInfo>, Slots)>,
 }
@@ -105,6 +108,11 @@ impl Deliveries {
     pub(crate) fn announced(&self, slots: Slots) -> Option<Vec<SenderInfo>> {
         let (senders, read) = &*self.announced.lock();
         (self.sender_labels.is_none() || read.contains_all(slots)).then(|| senders.clone())
+    }
+
+    /// Describes the backlogs that have come too late for rules: all of them, or those that matter for a request.
+    pub(crate) fn late_backlogs(&self, request: Option<&SelectRequest>) -> Vec<Notice> {
+        self.late.lock().notices(request)
     }
 
     fn is_sender_label(&self, name: &str) -> bool {
@@ -181,6 +189,7 @@ impl Deliveries {
         let senders = targets.iter().take(MAX_SENDERS).map(|(key, all)| (key.clone(), named(key, describe(key, all))));
         let mut senders = BTreeMap::from_iter(senders);
         self.follow_outages(&targets, &mut senders, slots, now);
+        self.late.lock().update(head, now);
         let mut backlogs = self.backlogs.lock();
         backlogs.retain(|_, backlog| backlog.update(head, now));
         for (labels, backlog) in backlogs.iter() {
@@ -254,8 +263,13 @@ impl Deliveries {
                     .and_modify(|outage| outage.update(&senders[key], &found, &tenant, is_other, now));
             }
         }
-        outages
-            .retain(|key, outage| senders.get_mut(key).is_some_and(|info| outage.announce(info, &targets[key], now)));
+        outages.retain(|key, _| senders.contains_key(key));
+        for (key, info) in senders {
+            let has_ended = outages.get_mut(key).is_some_and(|outage| !outage.announce(info, &targets[key], now));
+            if has_ended && let Some(outage) = outages.remove(key) {
+                self.late.lock().watch(info, outage.into_gaps(), now);
+            }
+        }
     }
 
     /// Finds the series that have stopped at these times without a stale marker.
@@ -488,6 +502,47 @@ mod tests {
             let waited = (0..20).take_while(is_behind).count() as i64 * 15_000;
             assert_eq!(waited, if delivered == 40 { 0 } else { DROPPED_AFTER }, "{is_oldest_first}");
         }
+    }
+
+    #[test]
+    fn a_backlog_that_begins_after_the_wait_is_reported() {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        add(&head, "up", minutes(0..=30), 1.0);
+        announced(&deliveries, &head, 40 * MINUTE);
+        for minute in 41..=45 {
+            add(&head, "up", [minute * MINUTE], 1.0);
+            announced(&deliveries, &head, minute * MINUTE);
+        }
+        assert!(deliveries.late_backlogs(None).is_empty());
+        add(&head, "up", minutes(31..=40), 1.0);
+        announced(&deliveries, &head, 45 * MINUTE);
+        let count = |cluster: &str, since: i64| {
+            let matchers = vec![farview_model::Matcher::equal("cluster", cluster)];
+            let request = SelectRequest::new(TimeRange::new(since * MINUTE, 45 * MINUTE), matchers);
+            deliveries.late_backlogs(Some(&request)).len()
+        };
+        assert_eq!([count("far west", 35), count("far west", 42), count("east", 35)], [1, 0, 0]);
+    }
+
+    #[test]
+    fn series_with_their_own_cluster_belong_to_a_sender_that_delivers_early_and_then_stops() {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        let deliver = |minute: i64, of_others: i64| {
+            add_series(&head, ["a", "logs", "health", "search"], minutes(0..=minute), 1.0);
+            add_series(&head, ["a", "other", "load", "batch"], minutes(0..=of_others), 1.0);
+            let up = add(&head, "up", minutes(0..=minute), 1.0);
+            deliveries.note_early(&[Sampled { times: TimeRange::new(0, minute * MINUTE), ..up }]);
+        };
+        let others = |now: i64| {
+            let all = announced(&deliveries, &head, now).unwrap().other_labels;
+            Vec::from_iter(all.iter().map(|labels| labels.get("cluster").unwrap().to_owned()))
+        };
+        deliver(20, 20);
+        assert_eq!(others(40 * MINUTE), ["logs", "other"]);
+        deliver(30, 40);
+        assert_eq!(others(40 * MINUTE + SEARCH_INTERVAL), ["logs"]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The HTTP routes for senders: headers and responses.
 
 use crate::compression::{BUFFER_COPIES, decompress};
-use crate::config::{CertificateField, OtlpFlags};
+use crate::config::{CertificateField, LabelNames, OtlpFlags};
 use crate::intake::{Intake, Outcome, Rules};
 use crate::otlp;
 use crate::receiver::{Receiver, check_limit};
@@ -23,6 +23,8 @@ use std::sync::Arc;
 
 const PROTOBUF: &str = "application/x-protobuf";
 const JSON: &str = "application/json";
+/// The only path at which Thanos accepts OTLP.
+const OTLP_OF_THANOS: &str = "/api/v1/otlp";
 /// The paths of Mimir and Cortex, whose senders name their tenant in the header `X-Scope-OrgID`.
 const MIMIR_PATHS: [&str; 3] = ["/api/v1/push", "/api/prom/push", "/otlp/v1/metrics"];
 
@@ -47,7 +49,7 @@ pub(crate) fn routes(
     let unknown = "unknown path: send remote write to /api/v1/receive and OTLP metrics to /api/v1/otlp; queries go to a query service, by default at port 10902\n";
     let routes = Router::new()
         .route("/api/v1/receive", write.clone())
-        .route("/api/v1/otlp", export.clone())
+        .route(OTLP_OF_THANOS, export.clone())
         // The paths of Prometheus, and the one that OTLP exporters append to an endpoint.
         .route("/api/v1/write", write.clone())
         .route("/api/v1/otlp/v1/metrics", export.clone())
@@ -113,9 +115,12 @@ async fn write(State(receiver): State<Arc<Receiver>>, request: Request) -> Resul
 
 async fn export(
     State(receiver): State<Arc<Receiver>>,
-    flags: OtlpFlags,
+    mut flags: OtlpFlags,
     request: Request,
 ) -> Result<Response, Refusal> {
+    if request.uri().path() != OTLP_OF_THANOS {
+        flags.label_names.get_or_insert(LabelNames::Prometheus);
+    }
     let content_type = normalised(&request, header::CONTENT_TYPE).unwrap_or_default();
     let (format, media_type) = match content_type.split(';').next() {
         Some(PROTOBUF) => (otlp::Format::Protobuf, PROTOBUF),

@@ -54,6 +54,8 @@ impl Info for ReceiverInfo {
         shards.newest_block = journal.newest_dropped();
         shards.inherited = self.inherited.as_ref().map(|state| state.borrow().clone());
         let lost = shards.inherited.as_ref().and_then(farview_storeapi::Inherited::problem);
+        let late = deliveries.late_backlogs(None).into_iter().map(|notice| notice.text);
+        let problems = self.labels.problem().into_iter().chain(lost).chain(late).chain(self.receiver.unclear_name());
         // Query services use this answer for some seconds. It must therefore cover the samples that may arrive meanwhile: late ones, and
         // those of new tenants, which match the common labels.
         let oldest = window_of(journal.now().saturating_sub(rules.max_age));
@@ -72,7 +74,7 @@ impl Info for ReceiverInfo {
             instance_id: self.instance_id.clone(),
             bucket_id: self.bucket_id,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            notices: journal.problems().into_iter().chain(self.labels.problem()).chain(lost).collect(),
+            notices: journal.problems().into_iter().chain(problems).collect(),
             data_version: if journal.is_open() { JournalTimeline::version(shards.slots) } else { 0 },
             shards: journal.is_open().then_some(shards),
             senders: deliveries.announced(farview_model::Slots::default()).unwrap_or_default(),

@@ -54,6 +54,8 @@ pub(crate) struct Outcome {
     pub(crate) exemplars: u64,
     /// For each status, the number of rejected samples and the reason for the first one.
     pub(crate) rejected: BTreeMap<StatusCode, (u64, String)>,
+    /// Describes an attribute of OTLP that gets another name in Thanos.
+    pub(crate) unclear_name: Option<String>,
 }
 
 impl Outcome {

@@ -7,7 +7,7 @@ mod messages;
 mod names;
 mod size;
 
-use crate::config::{OtlpFlags, Strategy};
+use crate::config::OtlpFlags;
 use crate::intake::{Intake, Outcome};
 use crate::refusal::Refusal;
 use crate::sample::{self, Sample, Series, Value};
@@ -108,29 +108,34 @@ fn convert(resource: &ResourceMetrics, flags: &OtlpFlags, intake: &mut Intake) -
         .into_iter()
         .filter_map(|(name, value)| Some((name.to_owned(), value?)))
         .collect();
-    let strategy = flags.strategy;
-    let promoted =
-        names::labels(strategy, attributes.iter().filter(|attribute| flags.promoted.contains(&attribute.key)));
+    note_names(flags, attributes, intake);
+    let promoted = names::labels(flags, attributes.iter().filter(|attribute| flags.promoted.contains(&attribute.key)));
     let (scope, name, times, seen) = Default::default();
-    let mut converter = Converter { intake, strategy, identity, promoted, scope, name, is_delta: false, times, seen };
+    let mut converter = Converter { intake, flags, identity, promoted, scope, name, is_delta: false, times, seen };
     for scope in &resource.scope_metrics {
         if flags.scope_labels {
-            converter.scope = scope_labels(strategy, scope);
+            converter.scope = scope_labels(flags, scope);
         }
         scope.metrics.iter().try_for_each(|metric| converter.metric(metric))?;
     }
     let others =
-        names::labels(strategy, attributes.iter().filter(|attribute| !IDENTITY.contains(&attribute.key.as_str())));
+        names::labels(flags, attributes.iter().filter(|attribute| !IDENTITY.contains(&attribute.key.as_str())));
     if flags.target_info && !others.is_empty() && !converter.identity.is_empty() {
         converter.target_info(others)?;
     }
     Ok(())
 }
 
-fn scope_labels(strategy: Strategy, metrics: &ScopeMetrics) -> LabelMap {
+fn note_names(flags: &OtlpFlags, attributes: &[KeyValue], intake: &mut Intake) {
+    if intake.outcome.unclear_name.is_none() {
+        intake.outcome.unclear_name = names::unclear_name(flags, attributes);
+    }
+}
+
+fn scope_labels(flags: &OtlpFlags, metrics: &ScopeMetrics) -> LabelMap {
     let Some(scope) = metrics.scope.as_ref().filter(|scope| !scope.name.is_empty()) else { return LabelMap::new() };
     let own = [("name", &scope.name), ("version", &scope.version), ("schema_url", &metrics.schema_url)];
-    let all = names::labels(strategy, &scope.attributes)
+    let all = names::labels(flags, &scope.attributes)
         .into_iter()
         .chain(own.map(|(name, value)| (name.to_owned(), value.clone())));
     all.map(|(name, value)| (format!("otel_scope_{name}"), value)).collect()
@@ -139,7 +144,7 @@ fn scope_labels(strategy: Strategy, metrics: &ScopeMetrics) -> LabelMap {
 /// Converts the metrics of one resource.
 struct Converter<'a> {
     intake: &'a mut Intake,
-    strategy: Strategy,
+    flags: &'a OtlpFlags,
     /// The labels of the resource that override those of a point, and those that do not.
     identity: LabelMap,
     promoted: LabelMap,
@@ -201,7 +206,7 @@ impl Converter<'_> {
             return self.reject(points, "its temporality is neither cumulative nor delta");
         }
         self.is_delta = temporality == DELTA && metric_type != "gauge";
-        let Some(name) = names::metric_name(self.strategy, &metric.name, &metric.unit, last) else {
+        let Some(name) = names::metric_name(self.flags.strategy, &metric.name, &metric.unit, last) else {
             return self.reject(points, "its name has no ASCII letters or digits");
         };
         self.intake.describe(&name, metric_type, &metric.description, &names::unit_suffixes(&metric.unit).join("_"))?;
@@ -224,9 +229,10 @@ impl Converter<'_> {
     fn point(&mut self, attributes: &[KeyValue], start: u64, time: u64, flags: u32) -> Result<Point, Refusal> {
         let shared = self.promoted.iter().chain(&self.scope).chain(&self.identity);
         self.intake.memory.work(shared.map(|(name, value)| name.len() + value.len() + LABEL_WORK).sum())?;
+        note_names(self.flags, attributes, self.intake);
         let mut labels = self.promoted.clone();
         labels.extend(
-            names::labels(self.strategy, attributes).into_iter().chain(self.scope.clone()).chain(self.identity.clone()),
+            names::labels(self.flags, attributes).into_iter().chain(self.scope.clone()).chain(self.identity.clone()),
         );
         self.times.insert(millis(time));
         Ok(Point { labels, time: millis(time), start: millis(start), is_stale: flags & NO_RECORDED_VALUE != 0 })

@@ -37,6 +37,7 @@ pub(crate) struct Receiver {
     senders: Twins,
     refusals: Recurring,
     twins: Recurring,
+    unclear_names: Recurring,
 }
 
 /// A kind of problem that any number of requests can have.
@@ -113,6 +114,7 @@ impl Receiver {
             senders: Twins::default(),
             refusals: Recurring::default(),
             twins: Recurring::default(),
+            unclear_names: Recurring::default(),
         };
         let (journal, admission) = (Arc::clone(&this.journal), Arc::clone(&this.admission));
         let (refusals, twins) = (this.refusals.clone(), this.twins.clone());
@@ -127,6 +129,11 @@ impl Receiver {
             own.memory.push(farview_facts::Memory { flag, used: journal.memory(), limit: max_series_memory });
         });
         this
+    }
+
+    /// Returns [`Outcome::unclear_name`] of a recent request.
+    pub(crate) fn unclear_name(&self) -> Option<String> {
+        self.unclear_names.recent().map(|problem| problem.error)
     }
 
     /// Tells the log and the doctor of a refusal.
@@ -166,6 +173,12 @@ impl Receiver {
         if let Some(text) = intake.witness.take().and_then(|witness| self.senders.observe(witness, &sender.address)) {
             self.twins.log("two senders have equal labels", &text);
             self.twins.record(text);
+        }
+        if let Some(text) = intake.outcome.unclear_name.take() {
+            if self.unclear_name().is_none() {
+                tracing::warn!("{text}");
+            }
+            self.unclear_names.record(text);
         }
         self.deliveries.note_early(&intake.sampled);
         let arrived = self.journal.now();

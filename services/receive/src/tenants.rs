@@ -277,11 +277,9 @@ impl Tenants {
     /// Returns the folders in which a receiver of Thanos keeps its tenants, with the labels that it gives to their blocks.
     pub(crate) fn tsdbs(&self, path: &std::path::Path) -> Vec<(std::path::PathBuf, Labels)> {
         let tsdb = |entry: std::fs::DirEntry| {
-            let tenant = entry
-                .file_name()
-                .into_string()
-                .ok()
-                .filter(|name| name != "bucket" || entry.path().join("wal").exists())?;
+            let tenant = entry.file_name().into_string().ok().filter(|name| {
+                if name == "bucket" { entry.path().join("wal").exists() } else { entry.path().is_dir() }
+            })?;
             let labels = self
                 .external_labels(&tenant)
                 .unwrap_or_else(|_| Labels::from_pairs([(&self.flags.label_name, &tenant)]));

@@ -10,13 +10,16 @@
 use super::scrapes::{MAX_JOBS, interval_of};
 use super::targets::Target;
 use super::times::{DROPPED_AFTER, MIN_PAUSE};
-use farview_model::TimeRange;
+use farview_head::record::SeriesId;
+use farview_model::{Labels, TimeRange};
 use std::collections::BTreeMap;
 
 /// Scrapes of a job that no replica has delivered.
-struct Gap {
+pub(super) struct Gap {
     /// The times of the scrapes around them.
-    around: TimeRange,
+    pub(super) around: TimeRange,
+    /// The series that lack them, with their external labels.
+    pub(super) series: Vec<(Labels, SeriesId)>,
     /// The last time at which it has shrunk, in ms.
     shrunk: Option<i64>,
 }
@@ -51,19 +54,27 @@ impl Gaps {
                 replicas.extend(is_new.then_some(target));
             }
         }
-        let follow = |job: &str, around: TimeRange| {
+        let follow = |job: &str, replicas: &[&Target<'_>], around: TimeRange| {
             let mut earlier = self.0.get(job).into_iter().flatten();
             let shrunk =
                 earlier.find(|gap| gap.around.mint < around.maxt && around.mint < gap.around.maxt).and_then(|gap| {
                     let is_smaller = gap.around != around && gap.around.union(around) == gap.around;
                     if is_smaller { Some(now) } else { gap.shrunk }
                 });
-            Gap { around, shrunk }
+            let series = replicas.iter().map(|target| (target.stream.external().clone(), target.series.id())).collect();
+            Gap { around, series, shrunk }
         };
         let of_job = |(job, replicas): (&str, Vec<&Target<'_>>)| {
-            (job.to_owned(), common_gaps(&replicas, since).into_iter().map(|around| follow(job, around)).collect())
+            (
+                job.to_owned(),
+                common_gaps(&replicas, since).into_iter().map(|around| follow(job, &replicas, around)).collect(),
+            )
         };
         self.0 = jobs.into_iter().map(of_job).collect();
+    }
+
+    pub(super) fn into_all(self) -> impl Iterator<Item = Gap> {
+        self.0.into_values().flatten()
     }
 
     /// Returns the time up to which the backlog has arrived, if one is arriving. Times are in ms.

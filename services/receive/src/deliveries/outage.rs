@@ -85,10 +85,15 @@ impl Outage {
         mut is_other: impl FnMut(&Labels, [&str; 2]) -> bool,
         now: i64,
     ) {
-        if info.last_scrape == Some(self.began) {
-            self.other_labels.clear();
-        }
-        let stopped_with_it = self.times().mint..=self.began + info.interval + MIN_PAUSE;
+        // A sender can deliver a part of its backlog and stop again. While it is late, each search corrects the previous one.
+        let stop = info.last_scrape.filter(|_| self.is_late(info, now));
+        let mut previous = if stop.is_some() { std::mem::take(&mut self.other_labels) } else { BTreeSet::new() };
+        previous.retain(|_| stop != Some(self.began));
+        let stops = [self.began, stop.unwrap_or(self.began)];
+        let stopped_with_it = |times: &LastSamples| {
+            let mut near = stops.iter().map(|stop| stop - MAX_INTERVAL..=stop + info.interval + MIN_PAUSE);
+            near.any(|range| times.range(range).next().is_some())
+        };
         let behind =
             TimeRange::new(self.began - info.interval - MIN_PAUSE, self.late_at - info.interval - self.late_after);
         let mut outstanding = LastSamples::new();
@@ -101,7 +106,7 @@ impl Outage {
                     let job = Labels::from_pairs([("job", job)]);
                     let own = labels.with(&job);
                     if !self.other_labels.contains(&own) {
-                        if times.range(stopped_with_it.clone()).next().is_none() {
+                        if !stopped_with_it(times) && !previous.iter().any(|labels| own.includes(labels)) {
                             continue;
                         }
                         self.other_labels.insert(match self.other_labels.len() / MAX_OTHERS {
@@ -120,6 +125,11 @@ impl Outage {
             self.outstanding = outstanding;
             self.active = now;
         }
+    }
+
+    /// Returns the gaps that it has left.
+    pub(super) fn into_gaps(self) -> Gaps {
+        self.gaps
     }
 
     /// Adds the findings to the announcement of the sender. Returns whether the outage goes on.

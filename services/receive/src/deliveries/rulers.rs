@@ -32,7 +32,7 @@ pub(super) fn waiting_results(stream: &Stream, slots: Slots, now: i64) -> Vec<Se
         let metric = Labels::from_pairs([(METRIC_NAME, name)]);
         let affected = mark.get("missing_labels").and_then(take_labels).unwrap_or_default().0;
         let labels = affected.with(stream.external()).with(&metric);
-        let samples = super::targets::samples_of(stream, mark, recent);
+        let samples = super::targets::samples_of(stream, &mark.id(), recent);
         let complete = (samples.values.last()? * 1_000.0) as i64;
         (!mark.has_ended() && is_current(&samples.timestamps, now) && now.saturating_sub(complete) >= WAITING_AFTER)
             .then(|| SenderInfo {

@@ -5,6 +5,7 @@
 //! shows a queue that is stuck.
 
 use super::times::{MAX_INTERVAL, MAX_SKEW, QUEUE_SPREAD};
+use farview_head::record::SeriesId;
 use farview_head::{Selection, SeriesRef, Stream};
 use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,9 +40,9 @@ pub(super) struct Target<'a> {
     last: i64,
 }
 
-pub(super) fn samples_of(stream: &Stream, series: SeriesRef<'_>, range: TimeRange) -> Samples {
+pub(super) fn samples_of(stream: &Stream, series: &SeriesId, range: TimeRange) -> Samples {
     let mut samples = Samples::default();
-    for chunk in stream.chunks(&series.id(), range).iter().flatten().filter_map(|chunk| chunk.raw()) {
+    for chunk in stream.chunks(series, range).iter().flatten().filter_map(|chunk| chunk.raw()) {
         // Queries report a chunk that cannot be decoded.
         let _ = chunk.decode(range, &mut samples);
     }
@@ -51,7 +52,7 @@ pub(super) fn samples_of(stream: &Stream, series: SeriesRef<'_>, range: TimeRang
 /// Returns the time of the last sample that is not from the future, if there is one. Times are in ms.
 fn last_until(stream: &Stream, series: SeriesRef<'_>, now: i64) -> i64 {
     let last = series.range().maxt;
-    let since = |mint| samples_of(stream, series, TimeRange::new(mint, now + MAX_SKEW)).timestamps.pop();
+    let since = |mint| samples_of(stream, &series.id(), TimeRange::new(mint, now + MAX_SKEW)).timestamps.pop();
     if last <= now + MAX_SKEW { last } else { since(now - MAX_INTERVAL).or_else(|| since(i64::MIN)).unwrap_or(last) }
 }
 
@@ -76,7 +77,7 @@ impl<'a> Target<'a> {
 
     /// Returns the times of its scrapes in a range, in ms.
     pub(super) fn times(&self, range: TimeRange) -> Vec<i64> {
-        samples_of(self.stream, self.series, range).timestamps
+        samples_of(self.stream, &self.series.id(), range).timestamps
     }
 }
 

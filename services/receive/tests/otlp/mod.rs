@@ -1,6 +1,7 @@
 //! Tests the spellings and options of OTLP.
 
 use crate::stage::{Stage, check, now};
+use farview_proto::thanos::info::{InfoRequest, info_client::InfoClient};
 use serde_json::{Value, json};
 
 async fn send(stage: &Stage, request: &Value) -> String {
@@ -28,6 +29,20 @@ async fn equal_series_of_two_scopes_are_reported_or_get_labels() {
         format!("{{__name__=db_time_seconds_total, db_name=a, otel_scope_name={scope}, tenant_id=t}} [{value}]")
     };
     stage.expect(&[&row("postgres", "5.0"), &row("redis", "7.0")]).await;
+}
+
+#[tokio::test]
+async fn label_names_are_those_of_thanos_on_request() {
+    let request = serde_json::from_str(&two_scopes().to_string().replace("db.name", "db..name")).unwrap();
+    for (flags, label) in [(&[][..], "db__name"), (&["--farview.otlp-label-names=thanos"], "db_name")] {
+        let stage = Stage::start(flags).await;
+        check(send(&stage, &request).await, 200, "");
+        stage
+            .expect(&[&format!("{{__name__=db_time_seconds_total, {label}=a, tenant_id=default-tenant}} [5.0]")])
+            .await;
+        let info = InfoClient::new(stage.channel.clone()).info(InfoRequest::default()).await.unwrap();
+        assert_eq!(format!("{info:?}").contains("--farview.otlp-label-names"), flags.is_empty());
+    }
 }
 
 #[tokio::test]
