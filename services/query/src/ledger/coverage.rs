@@ -9,6 +9,7 @@
 use super::record::{CLOCK_TOLERANCE, Record, State, ranges};
 use super::{Announcement, Api, EndpointCriteria, Ledger, Missing, without};
 use farview_model::{Labels, Slots, TimeRange};
+use farview_series::combine::turns::TENANT_LABEL;
 use farview_storeapi::{EndpointInfo, Role};
 use std::cell::LazyCell;
 use std::collections::HashMap;
@@ -240,9 +241,7 @@ fn may_be_replica(other: &EndpointInfo, record: &Record, labels: &Labels, origin
 /// Reports whether external labels are probably those of pushed series.
 pub(crate) fn is_of_receiver(labels: &Labels) -> bool {
     labels.iter().any(|(name, value)| {
-        name == farview_series::TENANT_LABEL
-            || name.starts_with("receive")
-            || name.ends_with("replica") && value.contains("receive")
+        name == TENANT_LABEL || name.starts_with("receive") || name.ends_with("replica") && value.contains("receive")
     })
 }
 

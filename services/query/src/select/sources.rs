@@ -4,7 +4,8 @@
 
 use crate::ledger::is_of_receiver;
 use farview_model::{Labels, MatchOp, Matcher, OpenDeletion, Samples, TimeRange};
-use farview_series::{AggrChunk, ChunkSeries, Source, TENANT_LABEL};
+use farview_series::combine::turns::{TENANT_LABEL, unite_turns};
+use farview_series::{AggrChunk, ChunkSeries, Source};
 use farview_storeapi::{EndpointInfo, Role, SelectRequest};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -198,23 +199,7 @@ pub(crate) fn join_copies(ChunkSeries { labels, chunks }: &mut ChunkSeries) {
         });
     }
     if is_mixed && labels.get(TENANT_LABEL).is_some() {
-        name_receivers(chunks);
-    }
-}
-
-/// Gives the [labels of pods](Source::is_pod_label) a name that shows a receiver, so that their shares of a series are united.
-fn name_receivers(chunks: &mut [AggrChunk]) {
-    let raw = chunks.iter().filter_map(|chunk| chunk.source.clone()).filter(|source| source.resolution == 0);
-    let all = BTreeSet::from_iter(raw);
-    for source in &all {
-        let is_of_pod = |name, value| Source::is_pod_label(name, value, all.iter().map(|other| &other.replica));
-        let rename = |(name, value)| (format!("{}{name}", if is_of_pod(name, value) { "receive_" } else { "" }), value);
-        let renamed = Arc::new(Source {
-            replica: Labels::from_pairs(source.replica.iter().map(rename)),
-            ..Source::clone(source)
-        });
-        let own = chunks.iter_mut().filter_map(|chunk| chunk.source.as_mut()).filter(|own| *own == source);
-        own.for_each(|own| own.clone_from(&renamed));
+        unite_turns(chunks, |source| source.replica.clone());
     }
 }
 
@@ -342,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn receivers_that_take_turns_are_united_but_a_server_and_a_merged_block_are_not() {
+    fn receivers_that_take_turns_are_united_but_servers_are_not() {
         let [even, odd] = [0, 30_000].map(|phase| Vec::from_iter((0..30).map(|n| n * 60_000 + phase)));
         for (label, replica, is_united) in
             [(TENANT_LABEL, "r-0", true), (TENANT_LABEL, "b", false), ("cluster", "r-0", false)]
@@ -351,6 +336,9 @@ mod tests {
             let times = combined_with(&labels, &[("1", replica, &[&even]), ("2", "", &[&odd])], TimeRange::ALL);
             assert_eq!(times.len() == 60, is_united, "{label} {replica}");
         }
+        let merged = Vec::from_iter((-30..0).map(|n| n * 60_000));
+        let pair: [(_, _, &[&[i64]]); 3] = [("1", "", &[&merged]), ("1", "r-0", &[&even]), ("1", "r-1", &[&odd])];
+        assert_eq!(combined_with(&Labels::from_pairs([(TENANT_LABEL, "a")]), &pair, TimeRange::new(0, even[29])), even);
     }
 
     #[test]

@@ -21,6 +21,7 @@ mod schedule;
 mod shares;
 mod steps;
 mod stored;
+pub mod turns;
 mod unknown;
 pub(crate) mod windows;
 

@@ -28,4 +28,4 @@ pub use label_rewriter::{LabelRewriteError, LabelRewriter};
 pub use merge::{Merge, OrderError};
 pub use reader::SeriesReader;
 pub use reading::Reading;
-pub use source::{Source, TENANT_LABEL};
+pub use source::Source;

@@ -3,9 +3,6 @@
 use farview_model::Labels;
 use std::cmp::Ordering;
 
-/// The label by which a series is known to be pushed.
-pub const TENANT_LABEL: &str = "tenant_id";
-
 /// The origin of a chunk. Chunks with equal sources belong to one sequence of scrapes. Chunks with different sources
 /// are combined as described in [`combine`](crate::combine).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -23,15 +20,6 @@ impl Source {
     pub fn is_receiver_label(name: &str, value: &str) -> bool {
         name.starts_with("receive")
             || !name.starts_with("prometheus") && (value.contains("receive") || value.contains("ingest"))
-    }
-
-    /// Reports whether a replica label of a pushed series names the pod of a receiver of Thanos. `all` has the labels of each of its sources.
-    ///
-    /// The receivers of Farview leave out such a label, but they keep that of a sender.
-    pub fn is_pod_label<'a>(name: &str, value: &str, mut all: impl Iterator<Item = &'a Labels>) -> bool {
-        value.ends_with(|letter: char| letter.is_ascii_digit())
-            && ![name, value].iter().any(|text| text.contains("prom"))
-            && all.any(|labels| labels.get(name).is_none())
     }
 }
 

@@ -4,7 +4,8 @@ use crate::input::{BlockReader, InputChunk};
 use crate::{CompactionError, Overlap};
 use farview_block::BlockId;
 use farview_model::{Labels, Samples, TimeRange};
-use farview_series::{AggrChunk, ChunkData, DedupFunc, Source, TENANT_LABEL, combine_replicas, merge_overlaps};
+use farview_series::combine::turns::{TENANT_LABEL, has_pod_label, unite_turns};
+use farview_series::{AggrChunk, ChunkData, DedupFunc, Source, combine_replicas, merge_overlaps};
 use farview_tsdb::ChunkError;
 use std::sync::Arc;
 
@@ -15,6 +16,8 @@ pub(crate) struct Joiner {
     blocks: Vec<BlockId>,
     /// The replica of each input.
     sources: Vec<Arc<Source>>,
+    /// The labels of each input, if receivers may have taken turns.
+    labels: Option<Vec<Labels>>,
 }
 
 impl Joiner {
@@ -22,10 +25,7 @@ impl Joiner {
         let without_receiver = |BlockReader { external, .. }: &BlockReader| {
             let differs = |name: &str| inputs.iter().any(|other| other.external.get(name) != external.get(name));
             external.without(|name| {
-                let value = external.get(name).unwrap_or_default();
-                let all = inputs.iter().map(|input| &input.external);
-                let is_of_pod = external.get(TENANT_LABEL).is_some() && Source::is_pod_label(name, value, all);
-                is_of_pod || Source::is_receiver_label(name, value) && differs(name)
+                Source::is_receiver_label(name, external.get(name).unwrap_or_default()) && differs(name)
             })
         };
         let senders = Vec::from_iter(inputs.iter().map(without_receiver));
@@ -42,8 +42,11 @@ impl Joiner {
             let replica = Labels::from_pairs(std::iter::once(number).chain(receiver).chain(further));
             Arc::new(Source { replica, resolution: input.resolution, endpoint: String::new() })
         };
+        let has_pod =
+            |own: &Labels| own.get(TENANT_LABEL).is_some() && senders.iter().any(|other| has_pod_label(own, other));
         Self {
             overlap,
+            labels: senders.iter().any(has_pod).then(|| senders.clone()),
             blocks: inputs.iter().map(|input| input.block).collect(),
             sources: inputs.iter().zip(&senders).map(source).collect(),
         }
@@ -56,6 +59,9 @@ impl Joiner {
         let replica = Labels::from_pairs(own.replica.iter().chain([("series", values.as_str())]));
         self.sources.push(Arc::new(Source { replica, ..Source::clone(own) }));
         self.blocks.push(self.blocks[input]);
+        if let Some(all) = &mut self.labels {
+            all.push(all[input].with(&Labels::from_pairs([("__series__", format!("{values};"))])));
+        }
         self.blocks.len() - 1
     }
 
@@ -109,6 +115,10 @@ impl Joiner {
         };
         let mut chunks = pieces.iter().map(open).collect::<Result<Vec<_>, _>>()?;
         chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
+        if let Some(all) = &self.labels {
+            let position = |source: &Source| self.sources.iter().position(|own| **own == *source);
+            unite_turns(&mut chunks, |source| position(source).map(|at| all[at].clone()).unwrap_or_default());
+        }
         Ok(chunks)
     }
 

@@ -299,7 +299,7 @@ async fn all_samples_of_receivers_are_kept_but_not_those_of_two_servers() {
         let folder = tempfile::tempdir().unwrap();
         let inputs = [0, 1].map(|replica| {
             let mut all = Samples::default();
-            (0..100).for_each(|step| all.push(START + step * STEP + step + 3_000 * replica, 1.0));
+            (0..100).for_each(|step| all.push(START + step * STEP + step + STEP / 2 * replica, 1.0));
             let series = [(labels(0), AggrChunk::pack(&all).unwrap())].into();
             let mut meta = BlockMeta::clone(&common::write(folder.path(), &series));
             let external = [(label, values[replica as usize]), ("receive", "true"), ("tenant_id", "t")];
