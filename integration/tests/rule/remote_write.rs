@@ -125,6 +125,38 @@ async fn the_time_with_thanos_is_found_although_queries_are_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_time_with_thanos_is_found_by_the_alerts_of_another_pod() {
+    let mut setup = Setup::start(json!([])).await;
+    let has_series = |answer: &Answer| !answer.vector().is_empty();
+    setup.ruler.kill().await.unwrap();
+    let path = setup.dir.path();
+    let start_pod = async |pod: &str| {
+        let mut args =
+            rule_arguments(path, "groups: [{name: b, rules: [{alert: Rare, expr: incident}]}]", &setup.inbox);
+        args.extend([format!("--query={}", setup.receiver.url()), format!("--data-dir={}/{pod}", path.display())]);
+        args.extend([format!("--label=rule_replica=\"{pod}\""), "--alert.label-drop=rule_replica".to_owned()]);
+        args.push(format!("--remote-write.config={{remote_write: [{{url: '{}/api/v1/receive'}}]}}", setup.url));
+        start(path, &format!("rule-{pod}"), addresses(), &args).await
+    };
+    let progress = |pod: &str| format!("farview_rule_evaluated_timestamp_seconds{{rule_replica='{pod}'}}");
+    let mut first = start_pod("first").await;
+    setup.receiver.until(&progress("first"), &[], "the progress", has_series).await.unwrap();
+    first.kill().await.unwrap();
+    let time = now() + 5_000;
+    let is_over = format!("vector(time()) > {}", time / 1_000 + 2);
+    setup.receiver.until(&is_over, &[], "the time of Thanos", has_series).await.unwrap();
+    let state =
+        Labels::from_pairs([("__name__", "ALERTS_FOR_STATE"), ("alertname", "Rare"), ("rule_replica", "thanos")]);
+    let samples = || [(time, 1.0), (time + 1_000, f64::from_bits(farview_model::STALE_NAN_BITS))].into();
+    let of_thanos = Scrapes::from([(state, samples()), (Labels::from_pairs([("__name__", "incident")]), samples())]);
+    scrapes::push(&setup.url, &of_thanos, TimeRange::new(time, time + 1_000)).await.unwrap();
+    let second = start_pod("second").await;
+    setup.receiver.until(&progress("second"), &[], "the progress", has_series).await.unwrap();
+    assert!(second.log().contains("Thanos has evaluated the group"), "{}", second.log());
+    assert!(setup.inbox.named("Rare").is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn results_count_once_if_a_rule_gets_a_label_in_a_quick_restart() {
     let mut setup = Setup::start(json!([])).await;
     let path = setup.dir.path().join("first.rules");

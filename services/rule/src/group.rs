@@ -402,12 +402,9 @@ impl GroupRun {
 
     /// Tells the next process to look for [earlier results](crate::results::earlier), unless the progress is written first.
     fn mark_catch_up(&self) {
-        let group = self.scope.group();
-        if group.group.rules.iter().any(|rule| rule.alerting.is_none()) {
-            let labels = Labels::from_pairs([(METRIC_NAME, CATCHING_UP), ("rule_group", &group.id)]);
-            // The progress can have the current millisecond.
-            self.scope.shared.output.push(vec![Sample::float(labels, now() + 1, 1.0)], false);
-        }
+        let labels = Labels::from_pairs([(METRIC_NAME, CATCHING_UP), ("rule_group", &self.scope.group().id)]);
+        // The progress can have the current millisecond.
+        self.scope.shared.output.push(vec![Sample::float(labels, now() + 1, 1.0)], false);
     }
 
     /// Records how far the rules are evaluated, so that any member can continue there.

@@ -39,7 +39,7 @@ pub(crate) const EVALUATED: &str = "farview_rule_evaluated_timestamp_seconds";
 pub(crate) const WITHOUT_PAST: &str = "(without the journal)";
 /// The label `rule` of [`EVALUATED`] for the last evaluation of a replica that reached no Alertmanager.
 pub(crate) const WITHOUT_ALERTMANAGER: &str = "(without Alertmanager)";
-/// The series that gets a sample before a group stores results for past times.
+/// The series that gets a sample before a group stores results or alerts for past times.
 pub(crate) const CATCHING_UP: &str = "farview_rule_catching_up";
 /// The message of a ruler that cannot store [`EVALUATED`].
 pub(crate) const DROPPED_PROGRESS: &str = "write_relabel_configs drops the series farview_rule_*, so a restart leaves a gap in the results; \
@@ -163,6 +163,8 @@ pub(crate) struct Past {
     /// The recorded series at the last evaluation and before the gaps, as far as they are known.
     pub(crate) series: Vec<Labels>,
     pub(crate) earlier: EarlierResults,
+    /// Whether the progress is that of a replica.
+    is_of_replica: bool,
     /// Set if the ruler had other labels.
     pub(crate) old_series: Option<OldSeries>,
 }
@@ -283,7 +285,8 @@ impl History {
         if past.evaluated.is_none() && past.old_series.is_none() {
             Box::pin(self.read_first_results((book, group), &mut past, until)).await?;
         }
-        if Box::pin(self.has_thanos_gone_on(group, &past, until)).await? {
+        let of_replicas = past.is_of_replica.then(|| self.of_replicas());
+        if Box::pin(of_replicas.as_ref().unwrap_or(self).has_thanos_gone_on(group, &past, until)).await? {
             tracing::info!(
                 group = group.id,
                 "Thanos has evaluated the group since its last progress, so it does not catch up"

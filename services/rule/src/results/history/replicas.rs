@@ -35,7 +35,7 @@ impl History {
     pub(super) async fn past_of_replicas(&self, book: &Book, group: &GroupEntry, until: i64) -> Option<Past> {
         self.replica_labels.first()?;
         let past = self.of_replicas().read_from(book, group, until, true).await.ok()?;
-        past.evaluated.map(|_| past.of_other_ruler(group))
+        past.evaluated.map(|_| Past { is_of_replica: true, ..past.of_other_ruler(group) })
     }
 
     /// Lets the alerting rules continue where a replica is, if that has gone on and lacks data. This ruler could not catch up with it.

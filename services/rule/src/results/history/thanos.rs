@@ -1,7 +1,8 @@
 //! Notices that Thanos has evaluated a group after its stored progress, as between a rollback and a second move.
 //!
 //! Thanos writes no progress, and has other evaluation times. A catch-up would store a second sample in each of its intervals, and send its
-//! incidents again. Two things show that it has run: its write-ahead log in `--data-dir`, and its samples in the series of this ruler.
+//! incidents again. Three things show that it has run: its write-ahead log in `--data-dir`, its samples in the series of this ruler, and
+//! alerts that were stored while no ruler with these labels has stored any progress.
 //!
 //! For example, the progress is 12:00:00, and a series has a sample at that time. Its last one is that of 15:00:17. The ruler begins with the
 //! present.
@@ -9,14 +10,14 @@
 //! The invariant: without such evidence, the progress counts, so that no missed time is left out. While the evidence cannot be read, neither
 //! can the past, and the group evaluates only the present.
 
-use super::{History, Past, Unreadable, names_of};
-use crate::book::GroupEntry;
-use crate::client::Failure;
+use super::{CATCHING_UP, EVALUATED, History, Past, Unreadable, any_of, names_of};
+use crate::book::{GroupEntry, selector_text};
 use crate::client::missing_input::MissingInput;
+use crate::client::{Failure, Query};
 use crate::clock::now;
 use farview_model::time::{rfc3339_seconds, unix_millis};
 use farview_model::{METRIC_NAME, Matcher, TimeRange};
-use farview_rules::ALERTS_FOR_STATE;
+use farview_rules::{ALERTS_FOR_STATE, Sample};
 use farview_storeapi::Role;
 use std::collections::HashSet;
 use std::time::Duration;
@@ -50,7 +51,12 @@ impl History {
         let has_blocks = until - later > IN_BLOCKS_AFTER;
         let mut missing = Vec::new();
         let limit = if until + TIMEOUT.as_millis() as i64 > now() { TIMEOUT } else { Duration::MAX };
-        let found = tokio::time::timeout(limit, self.has_other_times(group, past, until, &mut missing)).await;
+        let search = async {
+            let idle = TimeRange::new(later, until.min(self.earlier.started));
+            Ok(self.has_other_times(group, past, until, &mut missing).await?
+                || self.has_alerts_without_progress(group, idle, &mut missing).await?)
+        };
+        let found = tokio::time::timeout(limit, search).await;
         let has_results = |lack: &MissingInput| match lack.endpoint.as_ref().map(|data| Role::of(&data.component)) {
             Some(Role::Store) => has_blocks,
             Some(Role::Receive) => self.recent.is_none(),
@@ -80,6 +86,33 @@ impl History {
         }
     }
 
+    /// Returns whether the group has stored alerts in a range in which no process of Farview has run.
+    async fn has_alerts_without_progress(
+        &self,
+        group: &GroupEntry,
+        range: TimeRange,
+        missing: &mut Vec<MissingInput>,
+    ) -> Result<bool, Failure> {
+        let replica_labels = self.earlier.replica_labels.iter().filter(|name| self.external.get(name).is_some());
+        let own = self.own(&Vec::from_iter(replica_labels.map(|name| Matcher::equal(name, "").negated())));
+        let names = names_of(group, "alertname", |rule| rule.alerting.is_some());
+        // Without labels, the alerts could be those of any Prometheus.
+        let Some(names) = names.filter(|_| !own.is_empty() && range.mint < range.maxt) else { return Ok(false) };
+        let mut has_samples = async |matchers: Vec<Matcher>, since: i64| {
+            let text = format!(
+                "count(last_over_time({}[{}ms]))",
+                selector_text(&[&own[..], &matchers].concat()),
+                range.maxt - since
+            );
+            let answer = self.client.query(Query::instant("restore", &text, range.maxt)).await?;
+            missing.extend(answer.missing);
+            Ok::<_, Failure>(!answer.samples.is_empty())
+        };
+        let marks = Vec::from_iter(any_of(METRIC_NAME, [EVALUATED, CATCHING_UP].into_iter()));
+        Ok(has_samples(vec![Matcher::equal(METRIC_NAME, ALERTS_FOR_STATE), names], range.mint).await?
+            && !has_samples(marks, range.mint - group.schedule.interval / 2).await?)
+    }
+
     /// Returns whether a series of the last evaluation goes on at times that are not those of the group. Adds the sources that the
     /// answers lack to `missing`.
     async fn has_other_times(
@@ -101,12 +134,12 @@ impl History {
         let alerts = alerts.map(|names| vec![Matcher::equal(METRIC_NAME, ALERTS_FOR_STATE), names]);
         // The times of several metrics cannot be read in one query, because their series may differ only in the name.
         let recording = group.group.rules.iter().filter(|rule| rule.alerting.is_none());
+        let key = |sample: &Sample| sample.labels.without(|name| self.is_ignored(name));
         let mut compared = 0;
         for matchers in recording.map(|rule| vec![Matcher::equal(METRIC_NAME, &rule.name)]).chain(alerts) {
             let before = self.last_samples(&self.own(&matchers), TimeRange::new(last - interval, last)).await?;
             missing.extend(before.missing);
-            let own: HashSet<_> =
-                before.samples.iter().filter(|sample| sample.t == last).map(|sample| &sample.labels).collect();
+            let own: HashSet<_> = before.samples.iter().filter(|sample| sample.t == last).map(key).collect();
             if own.is_empty() {
                 continue;
             }
@@ -115,9 +148,7 @@ impl History {
             let mut later = answer.samples;
             // A sample has the time `until` if its own one could not be read.
             later.retain(|sample| {
-                (last + interval + 1..until).contains(&sample.t)
-                    && !is_own_time(sample.t)
-                    && own.contains(&sample.labels)
+                (last + interval + 1..until).contains(&sample.t) && !is_own_time(sample.t) && own.contains(&key(sample))
             });
             compared += 1;
             if !later.is_empty() || compared == ENOUGH_METRICS {
