@@ -36,6 +36,13 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 40m
         exp_samples: [{labels: '{alertname="FarviewReceiveErrors"}', value: 1}]
+  - name: an outage that is over
+    interval: 1m
+    input_series:
+      - {series: 'http_requests_total{job="farview-receive", handler="receive", code="200"}', values: 0+600x60}
+      - {series: 'http_requests_total{job="farview-receive", handler="receive", code="503"}', values: 0+600x8 4800x50}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 11m, exp_samples: []}
   - name: FarviewReceiveRefuses
     interval: 1m
     input_series:

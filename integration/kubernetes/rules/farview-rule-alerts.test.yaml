@@ -46,6 +46,12 @@ tests:
         exp_samples:
           - {labels: '{alertname="FarviewRuleEvaluationsFail", cause="error"}', value: 1}
           - {labels: '{alertname="FarviewRuleEvaluationsFail", cause="missing_data"}', value: 1}
+  - name: an outage that is over
+    input_series:
+      - {series: 'prometheus_rule_evaluation_failures_total{job="farview-rule"}', values: 0+1x8 8x50}
+      - {series: 'farview_rule_incomplete_rules{job="farview-rule"}', values: 1x8 0x50}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 11m, exp_samples: []}
   - name: FarviewRuleEvaluationsMissed
     input_series:
       - {series: 'prometheus_rule_group_iterations_missed_total{job="farview-rule"}', values: 0x30 5x30}

@@ -10,11 +10,13 @@ groups:
           description: The other members take its requests and serve its series.
           runbook_url: docs/guides/runbooks.md#farviewreceivedown
       - alert: FarviewReceiveErrors
+        # The last condition ends it with the errors. It could otherwise begin minutes after an outage.
         expr: |
           sum(rate(http_requests_total{job="farview-receive", handler=~"receive|otlp", code=~"5.."}[5m]))
             /
           sum(rate(http_requests_total{job="farview-receive", handler=~"receive|otlp"}[5m]))
             > 0.05
+          unless sum(rate(http_requests_total{job="farview-receive", handler=~"receive|otlp", code=~"5.."}[2m])) == 0
         for: 10m
         labels: {severity: critical}
         annotations:

@@ -25,6 +25,7 @@ groups:
           label_replace(sum by (rule_group) (rate(farview_rule_evaluation_errors_total{job="farview-rule"}[5m])) > 0, "cause", "error", "", "")
           or on (rule_group)
           label_replace(sum by (rule_group) (rate(prometheus_rule_evaluation_failures_total{job="farview-rule"}[5m])) > 0, "cause", "missing_data", "", "")
+            unless on () max(max_over_time(farview_rule_incomplete_rules[1m])) == 0
         for: 10m
         labels: {severity: critical}
         annotations:

@@ -1,5 +1,6 @@
 # For the configuration of Alertmanager. With these rules, an outage gives one notification: FarviewRuleDataMissing. It takes the place of
 # critical alerts, so route it like them, for example with --farview.missing-data-label=severity="critical".
+# The shipped alerts end up to two minutes after it, so one of them can still be sent after a long outage.
 inhibit_rules:
   # If a ruler evaluates the rules of kube-prometheus over pushed samples. These alerts use absent(), so they also begin when the receivers or
   # their bucket are away. FarviewRuleDataMissing reports that outage 13 minutes earlier.
