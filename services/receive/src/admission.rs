@@ -37,6 +37,8 @@ const MENTIONED_FOR: i64 = 3 * 3_600_000;
 const ALLOWANCE: (u32, u32) = (10, 2_000);
 /// Time after which the search for causes is repeated although a tenant has not grown, in ms.
 const SEARCH_INTERVAL: i64 = 60_000;
+/// Number of times that a tenant may have its share in series without stale markers: before a rollout, after it, and after a rollback.
+const MAX_GENERATIONS: usize = 3;
 /// Maximum number of streams of a tenant. Further replica labels stay labels of their series, because each stream becomes a block.
 const MAX_STREAMS: usize = 64;
 
@@ -274,7 +276,7 @@ fn restrict(
     let spared = own.iter().map(|one| one.spared).min().filter(|_| share.limit != Limit::Memory);
     let room = spared.map_or(share.series, |spared| share.series.min(spared + share.series / 10));
     let live = if share.counts_ended { others.len() } else { growth::count_live(&others, &ended) };
-    let is_too_large = live > room || others.len() > 2 * share.series;
+    let is_too_large = live > room || others.len() > MAX_GENERATIONS * share.series;
     let mut causes = growth::grown_targets(&others, &ended, share.series / if is_too_large { 100 } else { 10 });
     if causes.is_empty() && is_too_large {
         causes = growth::grown_targets(&growth::without_new_targets(&others), &ended, share.series / 10);

@@ -68,14 +68,42 @@ pub(crate) fn count_live(series: &[SeriesRef<'_>], ended: &[SeriesRef<'_>]) -> u
     }
     let newest = targets.values().map(|(_, times)| times.maxt).max().unwrap_or(0);
     let is_recent = |time: i64| newest.saturating_sub(time) <= LIVE_FOR;
-    let mut jobs: HashMap<[&str; 2], [usize; 3]> = HashMap::new();
+    let mut jobs: HashMap<[&str; 2], Job> = HashMap::new();
     for own @ [job, .., cluster] in ended.iter().filter(|one| is_recent(one.range().maxt)).map(|one| target(*one)) {
-        jobs.entry([job, cluster]).or_default()[2] += usize::from(!targets.contains_key(&own));
+        jobs.entry([job, cluster]).or_default().ended += usize::from(!targets.contains_key(&own));
     }
     for ([job, .., cluster], (count, times)) in targets.into_iter().filter(|(_, (_, times))| is_recent(times.maxt)) {
-        jobs.entry([job, cluster]).or_default()[usize::from(is_recent(times.mint))] += count;
+        let job = jobs.entry([job, cluster]).or_default();
+        if is_recent(times.mint) { job.new.push((count, times)) } else { job.old += count }
     }
-    jobs.into_values().map(|[old, new, ended]| new.max(old + new.min(ended))).sum()
+    jobs.values().map(Job::count_live).sum()
+}
+
+/// The numbers of series of the recent targets of a job.
+#[derive(Default)]
+struct Job {
+    old: usize,
+    ended: usize,
+    /// Those of each new target, with the times of its samples.
+    new: Vec<(usize, TimeRange)>,
+}
+
+impl Job {
+    fn count_live(&self) -> usize {
+        // New targets can replace each other, as in a rollback. Those with a single scrape do not show how long they last.
+        let (single, lasting): (Vec<_>, Vec<_>) = self.new.iter().partition(|(_, times)| times.mint == times.maxt);
+        let changes =
+            |(count, times): &(usize, TimeRange)| [(times.mint, *count as i64), (times.maxt + 1, -(*count as i64))];
+        let mut changes = Vec::from_iter(lasting.iter().flat_map(changes));
+        changes.sort_unstable();
+        let mut sum = 0;
+        let at_once = changes.iter().map(|(_, change)| {
+            sum += change;
+            sum
+        });
+        let new = single.iter().map(|(count, _)| count).sum::<usize>().max(at_once.max().unwrap_or(0) as usize);
+        new.max(self.old + new.min(self.ended))
+    }
 }
 
 /// Returns the series of the targets that are not new. A rollout can hide that one of these has grown before it.
@@ -251,6 +279,16 @@ mod tests {
             count_live(&Vec::from_iter(select(&Vec::from_iter(old.chain(new))).iter()), &[])
         };
         assert_eq!([count(&[LATER]), count(&[LATER, LATER + 2 * LIVE_FOR])], [70, 110]);
+    }
+
+    #[test]
+    fn a_rollback_without_stale_markers_needs_no_room() {
+        let scrapes =
+            [(0, 0), (0, LATER), (1, LATER + 15_000), (1, LATER + 30_000), (2, LATER + 45_000), (2, LATER + 60_000)];
+        for count in [5, 6] {
+            let all = scrapes[..count].iter().map(|(set, time)| pods(set * 8..set * 8 + 8, 0..10, *time, requests));
+            assert_eq!(count_live(&Vec::from_iter(select(&Vec::from_iter(all)).iter()), &[]), 80);
+        }
     }
 
     #[test]
