@@ -23,7 +23,7 @@ use farview_model::{Labels, METRIC_NAME, Slots, TimeRange};
 use farview_storeapi::{Notice, SelectRequest, SenderInfo};
 use late::LateBacklogs;
 use origins::Origins;
-use outage::{Interrupted, Outage};
+use outage::{Interrupted, LastSamples, Outage};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use targets::{Key, ScrapeSeries, Target, Targets};
@@ -93,6 +93,8 @@ pub(crate) struct Deliveries {
     early: Mutex<BTreeMap<Labels, i64>>,
     /// The outages, and the time of the last search for their series in ms.
     outages: Mutex<(BTreeMap<Key, Outage>, i64)>,
+    /// The senders that have had a brief delay lately, each with its end in ms. A search at each of their delays would cost too much.
+    delayed: Mutex<BTreeMap<Key, i64>>,
     late: Mutex<LateBacklogs>,
     /// The result of the last round, and the slots that it has read.
     announced: Mutex<(Vec<SenderInfo>, Slots)>,
@@ -235,11 +237,15 @@ impl Deliveries {
         let is_due = !(0..SEARCH_INTERVAL).contains(&(now - *searched));
         let has_started = self.announced.lock().1.is_empty();
         let early = if slots.is_empty() { BTreeMap::new() } else { std::mem::take(&mut *self.early.lock()) };
+        let mut delayed = self.delayed.lock();
+        delayed.retain(|_, ended| now - *ended < MIN_PAUSE);
         let mut due = Vec::new();
         for (key, info) in senders.iter() {
             if let Some(outage) = outages.get(key) {
                 due.extend(outage.needs_search(info, is_due, now).then_some(key));
-            } else if let Some(outage) = Outage::of(info, has_started, early.get(&key.0).copied(), now) {
+            } else if let Some(outage) =
+                Outage::of(info, has_started, early.get(&key.0).copied(), !delayed.contains_key(key), now)
+            {
                 outages.insert(key.clone(), outage);
                 due.push(key);
             }
@@ -249,14 +255,15 @@ impl Deliveries {
             let streams =
                 due.iter().flat_map(|key| &targets[*key]).map(|target| (target.stream.external(), target.stream));
             let found = self.interrupted(BTreeMap::from_iter(streams).into_values(), times, slots);
-            let mut origins = Origins::new(targets, outages.keys().cloned().collect());
+            let steady = senders.values().filter(|info| info.is_steady).map(|info| info.labels.clone());
+            let mut origins = Origins::new(targets, outages.keys().cloned().collect(), steady.collect());
             for key @ (own, _) in due {
                 let stopped = outages[key].times();
                 let tenant = own.without(|name| self.is_sender_label(name));
-                let is_other = |labels: &Labels, target: [&str; 2]| {
+                let is_other = |labels: &Labels, target: [&str; 2], last: &LastSamples| {
                     labels.len() == own.len()
                         && labels.with(&tenant) == *labels
-                        && origins.may_be_from(own, stopped, labels, target)
+                        && origins.may_be_from(own, stopped, labels, target, last)
                 };
                 outages
                     .entry(key.clone())
@@ -267,7 +274,10 @@ impl Deliveries {
         for (key, info) in senders {
             let has_ended = outages.get_mut(key).is_some_and(|outage| !outage.announce(info, &targets[key], now));
             if has_ended && let Some(outage) = outages.remove(key) {
-                self.late.lock().watch(info, outage.into_gaps(), now);
+                match outage.is_brief() {
+                    true => drop(delayed.insert(key.clone(), now)),
+                    false => self.late.lock().watch(info, outage.into_gaps(), now),
+                }
             }
         }
     }
@@ -535,14 +545,48 @@ mod tests {
             let up = add(&head, "up", minutes(0..=minute), 1.0);
             deliveries.note_early(&[Sampled { times: TimeRange::new(0, minute * MINUTE), ..up }]);
         };
-        let others = |now: i64| {
-            let all = announced(&deliveries, &head, now).unwrap().other_labels;
-            Vec::from_iter(all.iter().map(|labels| labels.get("cluster").unwrap().to_owned()))
-        };
+        let others = |now: i64| other_clusters(&deliveries, &head, now);
         deliver(20, 20);
         assert_eq!(others(40 * MINUTE), ["logs", "other"]);
         deliver(30, 40);
         assert_eq!(others(40 * MINUTE + SEARCH_INTERVAL), ["logs"]);
+    }
+
+    fn other_clusters(deliveries: &Deliveries, head: &Head, now: i64) -> Vec<String> {
+        deliveries.round(head, Slots::ALL, now);
+        let senders = deliveries.announced(Slots::ALL).unwrap();
+        let own = senders.iter().find(|info| info.labels.get("cluster") == Some("far west")).unwrap();
+        own.other_labels.iter().map(|labels| labels.get("cluster").unwrap().to_owned()).collect()
+    }
+
+    #[test]
+    fn series_with_their_own_cluster_are_found_after_a_brief_delay() {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        add(&head, "up", minutes(0..=30), 1.0);
+        add_series(&head, ["a", "logs", "health", "search"], minutes(0..=30), 1.0);
+        add_series(&head, ["a", "of another sender", "health", "search"], [30 * MINUTE + 30_000], 1.0);
+        assert!(other_clusters(&deliveries, &head, 31 * MINUTE).is_empty());
+        assert_eq!(other_clusters(&deliveries, &head, 31 * MINUTE + 8_000), ["logs"]);
+    }
+
+    #[test]
+    fn a_young_target_with_its_own_cluster_belongs_to_the_sender_with_which_it_stops() {
+        let head = Head::new(0);
+        add(&head, "up", minutes(0..=30), 1.0);
+        add_series(&head, ["a", "database", "up", "postgres"], minutes(25..=30), 1.0);
+        assert_eq!(other_clusters(&deliveries(), &head, 40 * MINUTE), ["database"]);
+    }
+
+    #[test]
+    fn of_two_targets_with_one_name_a_series_belongs_to_that_with_which_it_stops() {
+        for (last, expected) in [(30, vec!["east"]), (29, vec![])] {
+            let head = Head::new(0);
+            add(&head, "up", minutes(0..=30), 1.0);
+            add_series(&head, ["a", "east", "up", "node"], minutes(0..=40), 1.0);
+            add_series(&head, ["a", "east", "apps", "node"], minutes(0..=last), 1.0);
+            assert_eq!(other_clusters(&deliveries(), &head, 40 * MINUTE), expected);
+        }
     }
 
     #[test]

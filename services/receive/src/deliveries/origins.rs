@@ -2,8 +2,10 @@
 //!
 //! For example, Argo CD in the cluster `west` exports series with `cluster="east"`. They stop when `west` is silent.
 
+use super::outage::LastSamples;
 use super::scrapes::was_due;
 use super::targets::{Key, Target, Targets};
+use super::times::{MAX_INTERVAL, QUEUE_SPREAD};
 use farview_model::{Labels, Matcher, Slots, TimeRange};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,40 +15,64 @@ type ByName<'a> = BTreeMap<[&'a str; 2], Vec<(&'a Key, &'a Target<'a>)>>;
 pub(super) struct Origins<'a> {
     senders: BTreeMap<&'a Labels, ByName<'a>>,
     late: BTreeSet<Key>,
+    steady: BTreeSet<Labels>,
     /// For a sender and a job without targets: whether any of its series goes on.
     running_jobs: BTreeMap<(Labels, String), bool>,
 }
 
 impl<'a> Origins<'a> {
-    pub(super) fn new(targets: &'a Targets<'a>, late: BTreeSet<Key>) -> Self {
+    pub(super) fn new(targets: &'a Targets<'a>, late: BTreeSet<Key>, steady: BTreeSet<Labels>) -> Self {
         let mut senders: BTreeMap<&Labels, ByName<'_>> = BTreeMap::new();
         for (key, all) in targets {
             let by_name = senders.entry(&key.0).or_default();
             all.iter()
                 .for_each(|target| by_name.entry([target.job(), target.instance()]).or_default().push((key, target)));
         }
-        Self { senders, late, running_jobs: BTreeMap::new() }
+        Self { senders, late, steady, running_jobs: BTreeMap::new() }
     }
 
     /// Returns whether the series of a job and instance that name the sender `named` may be from `silent`, which has stopped at these times.
-    pub(super) fn may_be_from(&mut self, silent: &Labels, stopped: TimeRange, named: &Labels, name: [&str; 2]) -> bool {
+    pub(super) fn may_be_from(
+        &mut self,
+        silent: &Labels,
+        stopped: TimeRange,
+        named: &Labels,
+        name: [&str; 2],
+        last: &LastSamples,
+    ) -> bool {
         let Some(theirs) = self.senders.get(named) else { return true };
+        let own = self.senders.get(silent).and_then(|own| own.get(&name));
         if let Some(all) = theirs.get(&name) {
-            // A sender that has stopped as a whole is judged by itself.
+            // Both senders have a target with this name. The samples of one scrape have the same time.
+            let has_stopped_alone = |(_, own): &(&Key, &Target<'_>)| {
+                last.contains_key(&(own.last() / 1_000 * 1_000))
+                    && all.iter().all(|(_, other)| other.last() > stopped.maxt)
+            };
+            if own.is_some_and(|own| own.iter().any(has_stopped_alone)) {
+                return true;
+            }
+            // A steady sender that has stopped as a whole is judged by itself.
             let goes_on = || {
                 theirs
                     .values()
                     .flatten()
                     .any(|(_, target)| target.last() > stopped.maxt || !was_due(target, stopped.maxt))
             };
+            // Nobody expects the others. A batch job has ended at another time, or has a name that the silent sender uses itself.
+            let began = stopped.mint + MAX_INTERVAL;
+            let is_young_target = || {
+                own.is_none()
+                    && !self.steady.contains(named)
+                    && all.iter().any(|(_, target)| !was_due(target, began - QUEUE_SPREAD))
+            };
             return all.iter().any(|(key, target)| {
                 !self.late.contains(*key)
                     && !target.series.has_ended()
                     && stopped.contains(target.last())
                     && was_due(target, stopped.maxt)
-            }) && goes_on();
+            }) && (goes_on() || is_young_target());
         }
-        if self.senders.get(silent).is_some_and(|own| own.contains_key(&name)) {
+        if own.is_some() {
             return true;
         }
         let [job, _] = name;

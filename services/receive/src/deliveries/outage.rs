@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Delay beyond the scrape interval from which a sender is followed, in ms. Query services report it only after [`MIN_PAUSE`].
 const LATE_AFTER: i64 = 45_000;
-/// The same for a receiver that has just started, and so may have been the cause. Prometheus sends a batch after 5 seconds.
-const LATE_AFTER_START: i64 = 7_000;
+/// The same for a sender that is usually on time, and for a receiver that has just started. Prometheus sends a batch after 5 seconds.
+const DELAYED_AFTER: i64 = 7_000;
 /// Maximum number of other label sets of a sender.
 const MAX_OTHERS: usize = 16;
 
@@ -28,8 +28,12 @@ pub(super) type Interrupted = BTreeMap<Labels, BTreeMap<[String; 2], LastSamples
 pub(super) struct Outage {
     /// Its last scrape before the outage.
     began: i64,
-    /// [`LATE_AFTER`] or [`LATE_AFTER_START`].
+    /// [`LATE_AFTER`] or [`DELAYED_AFTER`].
     late_after: i64,
+    /// Whether the start of this receiver may have caused it.
+    is_after_start: bool,
+    /// The scrape interval at its beginning.
+    interval: i64,
     /// The last time at which `up` was late.
     late_at: i64,
     other_labels: BTreeSet<Labels>,
@@ -42,13 +46,23 @@ pub(super) struct Outage {
 
 impl Outage {
     /// Returns the outage of a steady sender that is late. `early` is its oldest sample that has arrived while this member started.
-    pub(super) fn of(info: &SenderInfo, has_started: bool, early: Option<i64>, now: i64) -> Option<Self> {
+    /// A sender that is `on_time` has had no brief delay lately.
+    pub(super) fn of(
+        info: &SenderInfo,
+        has_started: bool,
+        early: Option<i64>,
+        on_time: bool,
+        now: i64,
+    ) -> Option<Self> {
         let began = info.last_scrape.filter(|_| info.is_steady)?.min(early.unwrap_or(i64::MAX));
-        let is_short = now - began <= info.interval + MIN_PAUSE;
-        let late_after = if has_started && is_short { LATE_AFTER_START } else { LATE_AFTER };
+        let is_after_start = has_started && now - began <= info.interval + MIN_PAUSE;
+        let is_brief = on_time && now - began <= info.interval + LATE_AFTER;
+        let late_after = if is_after_start || is_brief { DELAYED_AFTER } else { LATE_AFTER };
         let outage = Self {
             began,
             late_after,
+            is_after_start,
+            interval: info.interval,
             late_at: now,
             other_labels: BTreeSet::new(),
             outstanding: LastSamples::new(),
@@ -58,8 +72,13 @@ impl Outage {
         (now - began > info.interval + late_after).then_some(outage)
     }
 
+    /// Returns whether it is only a delay so far. Query services have an info about that, and need its other labels.
+    pub(super) fn is_brief(&self) -> bool {
+        self.late_after == DELAYED_AFTER && !self.is_after_start
+    }
+
     fn is_late(&self, info: &SenderInfo, now: i64) -> bool {
-        // The usual delay of a sender may be longer than `LATE_AFTER_START`.
+        // The usual delay of a sender may be longer than `DELAYED_AFTER`.
         let limit = if info.last_scrape == Some(self.began) { self.late_after } else { LATE_AFTER };
         info.last_scrape.is_some_and(|last| now - last > info.interval + limit)
     }
@@ -67,22 +86,24 @@ impl Outage {
     /// Returns whether a search is needed. `is_due` tells that the last one is some seconds ago.
     pub(super) fn needs_search(&self, info: &SenderInfo, is_due: bool, now: i64) -> bool {
         let is_changing = info.last_scrape != Some(self.began) || now - self.began < 2 * MAX_INTERVAL;
-        is_due && is_changing || !self.is_late(info, now)
+        is_due && is_changing || !self.is_late(info, now) && !self.is_brief()
     }
 
     /// Returns the times of the last samples that a search has to find.
     pub(super) fn times(&self) -> TimeRange {
-        TimeRange::new(self.began - MAX_INTERVAL, self.late_at - self.late_after)
+        // The series of other senders must not count between two of their scrapes.
+        let overdue_after = self.late_after + if self.is_brief() { self.interval } else { 0 };
+        TimeRange::new(self.began - MAX_INTERVAL, self.late_at - overdue_after)
     }
 
-    /// Takes the result of a search. `is_other` tells whether series with some labels, job and instance may be its own. `tenant` has the labels
+    /// Takes the result of a search. `is_other` tells whether series with some labels, job, instance and last samples may be its own. `tenant` has the labels
     /// that all of them share.
     pub(super) fn update(
         &mut self,
         info: &SenderInfo,
         found: &Interrupted,
         tenant: &Labels,
-        mut is_other: impl FnMut(&Labels, [&str; 2]) -> bool,
+        mut is_other: impl FnMut(&Labels, [&str; 2], &LastSamples) -> bool,
         now: i64,
     ) {
         // A sender can deliver a part of its backlog and stop again. While it is late, each search corrects the previous one.
@@ -100,7 +121,7 @@ impl Outage {
         for (labels, targets) in found {
             let own = targets
                 .iter()
-                .filter(|([job, instance], _)| *labels == info.labels || is_other(labels, [job, instance]));
+                .filter(|([job, instance], times)| *labels == info.labels || is_other(labels, [job, instance], times));
             for ([job, _], times) in own {
                 if *labels != info.labels {
                     let job = Labels::from_pairs([("job", job)]);
@@ -140,13 +161,16 @@ impl Outage {
         let is_late = self.is_late(info, now);
         if is_late {
             self.late_at = now;
+            if self.is_brief() && now - self.began > info.interval + LATE_AFTER {
+                self.late_after = LATE_AFTER;
+            }
         }
         // Some series never go on, because their pods have ended while the sender was down.
         let is_delivering = info.last_scrape > Some(self.began) && now - self.active < DROPPED_AFTER;
         let was_reported = self.late_at - self.began > info.interval + MIN_PAUSE;
         let has_backlog = match was_reported {
             true => is_delivering,
-            false => self.late_after == LATE_AFTER_START && now - self.active < LATE_AFTER,
+            false => self.is_after_start && now - self.active < LATE_AFTER,
         };
         let backlog = self.outstanding.keys().next().copied().filter(|_| has_backlog);
         info.backlog_after = backlog.into_iter().chain(self.gaps.backlog_after(now)).chain(info.backlog_after).min();
