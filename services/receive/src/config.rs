@@ -135,14 +135,14 @@ pub(crate) struct OtlpFlags {
         default_value = "UnderscoreEscapingWithSuffixes"
     )]
     pub(crate) strategy: Strategy,
-    /// Label names for attributes such as _a and a..b. Without this flag they are those of Prometheus, and the doctor reports such attributes.
-    #[arg(long = "farview.otlp-label-names", value_name = "NAMES", value_enum)]
-    pub(crate) label_names: Option<LabelNames>,
+    /// Spelling of unusual attributes and units, such as _a and a..b. Without this flag it is that of Prometheus, and the doctor reports them.
+    #[arg(long = "farview.otlp-spelling", value_name = "SYSTEM", value_enum)]
+    pub(crate) spelling: Option<Spelling>,
 }
 
-/// `--farview.otlp-label-names`
+/// `--farview.otlp-spelling`
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum LabelNames {
+pub(crate) enum Spelling {
     /// They become `key_a` and `a__b`.
     Prometheus,
     /// They become `_a` and `a_b`, as in Thanos 0.41.

@@ -1,7 +1,7 @@
 //! The HTTP routes for senders: headers and responses.
 
 use crate::compression::{BUFFER_COPIES, decompress};
-use crate::config::{CertificateField, LabelNames, OtlpFlags};
+use crate::config::{CertificateField, OtlpFlags, Spelling};
 use crate::intake::{Intake, Outcome, Rules};
 use crate::otlp;
 use crate::receiver::{Receiver, check_limit};
@@ -119,7 +119,7 @@ async fn export(
     request: Request,
 ) -> Result<Response, Refusal> {
     if request.uri().path() != OTLP_OF_THANOS {
-        flags.label_names.get_or_insert(LabelNames::Prometheus);
+        flags.spelling.get_or_insert(Spelling::Prometheus);
     }
     let content_type = normalised(&request, header::CONTENT_TYPE).unwrap_or_default();
     let (format, media_type) = match content_type.split(';').next() {

@@ -2,15 +2,18 @@
 //!
 //! Sums and histograms with delta temporality are stored as described in [`deltas`].
 
+mod attributes;
 mod json;
 mod messages;
 mod names;
 mod size;
+mod thanos;
 
-use crate::config::OtlpFlags;
+use crate::config::{OtlpFlags, Spelling};
 use crate::intake::{Intake, Outcome};
 use crate::refusal::Refusal;
 use crate::sample::{self, Sample, Series, Value};
+use attributes::LabelMap;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use farview_model::{FloatHistogram, METRIC_NAME, Resolution, STALE_NAN_BITS, Span, deltas};
@@ -19,7 +22,6 @@ use messages::{
     Buckets, CUMULATIVE, DELTA, Exemplar, ExponentialPoint, HistogramPoint, KeyValue, Metric, NumberPoint,
     PartialSuccess, Request, ResourceMetrics, Response, ScopeMetrics, Status, SummaryPoint,
 };
-use names::LabelMap;
 use prost::Message;
 use std::collections::{BTreeSet, HashMap};
 use std::hash::BuildHasher;
@@ -109,7 +111,8 @@ fn convert(resource: &ResourceMetrics, flags: &OtlpFlags, intake: &mut Intake) -
         .filter_map(|(name, value)| Some((name.to_owned(), value?)))
         .collect();
     note_names(flags, attributes, intake);
-    let promoted = names::labels(flags, attributes.iter().filter(|attribute| flags.promoted.contains(&attribute.key)));
+    let promoted =
+        attributes::labels(flags, attributes.iter().filter(|attribute| flags.promoted.contains(&attribute.key)));
     let (scope, name, times, seen) = Default::default();
     let mut converter = Converter { intake, flags, identity, promoted, scope, name, is_delta: false, times, seen };
     for scope in &resource.scope_metrics {
@@ -119,7 +122,7 @@ fn convert(resource: &ResourceMetrics, flags: &OtlpFlags, intake: &mut Intake) -
         scope.metrics.iter().try_for_each(|metric| converter.metric(metric))?;
     }
     let others =
-        names::labels(flags, attributes.iter().filter(|attribute| !IDENTITY.contains(&attribute.key.as_str())));
+        attributes::labels(flags, attributes.iter().filter(|attribute| !IDENTITY.contains(&attribute.key.as_str())));
     if flags.target_info && !others.is_empty() && !converter.identity.is_empty() {
         converter.target_info(others)?;
     }
@@ -128,14 +131,14 @@ fn convert(resource: &ResourceMetrics, flags: &OtlpFlags, intake: &mut Intake) -
 
 fn note_names(flags: &OtlpFlags, attributes: &[KeyValue], intake: &mut Intake) {
     if intake.outcome.unclear_name.is_none() {
-        intake.outcome.unclear_name = names::unclear_name(flags, attributes);
+        intake.outcome.unclear_name = attributes::unclear_label(flags, attributes);
     }
 }
 
 fn scope_labels(flags: &OtlpFlags, metrics: &ScopeMetrics) -> LabelMap {
     let Some(scope) = metrics.scope.as_ref().filter(|scope| !scope.name.is_empty()) else { return LabelMap::new() };
     let own = [("name", &scope.name), ("version", &scope.version), ("schema_url", &metrics.schema_url)];
-    let all = names::labels(flags, &scope.attributes)
+    let all = attributes::labels(flags, &scope.attributes)
         .into_iter()
         .chain(own.map(|(name, value)| (name.to_owned(), value.clone())));
     all.map(|(name, value)| (format!("otel_scope_{name}"), value)).collect()
@@ -206,7 +209,7 @@ impl Converter<'_> {
             return self.reject(points, "its temporality is neither cumulative nor delta");
         }
         self.is_delta = temporality == DELTA && metric_type != "gauge";
-        let Some(name) = names::metric_name(self.flags.strategy, &metric.name, &metric.unit, last) else {
+        let Some(name) = self.metric_name(metric, last) else {
             return self.reject(points, "its name has no ASCII letters or digits");
         };
         self.intake.describe(&name, metric_type, &metric.description, &names::unit_suffixes(&metric.unit).join("_"))?;
@@ -226,13 +229,29 @@ impl Converter<'_> {
         metric.summary.iter().flat_map(|data| &data.data_points).try_for_each(|sent| self.summary(sent))
     }
 
+    /// Returns the name of a metric, or `None` if nothing of it is left. `last` is the word with which it must end.
+    fn metric_name(&mut self, Metric { name, unit, .. }: &Metric, last: Option<&str>) -> Option<String> {
+        let usual = names::metric_name(self.flags.strategy, name, unit, last)?;
+        if self.flags.spelling == Some(Spelling::Prometheus) {
+            return Some(usual);
+        }
+        let of_thanos = thanos::metric_name(self.flags.strategy, name, unit, last)?;
+        if self.flags.spelling.is_none() && usual != of_thanos {
+            self.intake.outcome.unclear_name = Some(thanos::describe(&usual, &of_thanos));
+        }
+        Some(if self.flags.spelling.is_some() { of_thanos } else { usual })
+    }
+
     fn point(&mut self, attributes: &[KeyValue], start: u64, time: u64, flags: u32) -> Result<Point, Refusal> {
         let shared = self.promoted.iter().chain(&self.scope).chain(&self.identity);
         self.intake.memory.work(shared.map(|(name, value)| name.len() + value.len() + LABEL_WORK).sum())?;
         note_names(self.flags, attributes, self.intake);
         let mut labels = self.promoted.clone();
         labels.extend(
-            names::labels(self.flags, attributes).into_iter().chain(self.scope.clone()).chain(self.identity.clone()),
+            attributes::labels(self.flags, attributes)
+                .into_iter()
+                .chain(self.scope.clone())
+                .chain(self.identity.clone()),
         );
         self.times.insert(millis(time));
         Ok(Point { labels, time: millis(time), start: millis(start), is_stale: flags & NO_RECORDED_VALUE != 0 })

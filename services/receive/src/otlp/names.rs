@@ -1,14 +1,12 @@
 //! Converts the names and attributes of OpenTelemetry to those of Prometheus, as its translation strategies do.
 
 use super::messages::{AnyValue, KeyValue};
-use crate::config::{LabelNames, OtlpFlags, Strategy};
+use crate::config::Strategy;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use farview_model::number::{push_json, push_plain};
 use serde_json::Value;
 use std::collections::BTreeMap;
-
-pub(super) type LabelMap = BTreeMap<String, String>;
 
 #[rustfmt::skip]
 const UNITS: &[(&str, &str)] = &[
@@ -51,7 +49,7 @@ pub(super) fn metric_name(strategy: Strategy, name: &str, unit: &str, last: Opti
     Some(if needs_prefix { format!("_{name}") } else { name }).filter(|name| !name.is_empty())
 }
 
-fn escapes(strategy: Strategy) -> bool {
+pub(super) fn escapes(strategy: Strategy) -> bool {
     matches!(strategy, Strategy::UnderscoreEscapingWithSuffixes | Strategy::UnderscoreEscapingWithoutSuffixes)
 }
 
@@ -73,7 +71,7 @@ fn escaped_with_suffixes(name: &str, unit: &str, last: Option<&str>) -> Option<S
     Some(words.join("_"))
 }
 
-fn label_name(key: &str) -> String {
+pub(super) fn label_name(key: &str) -> String {
     let name = key.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
     match name.as_bytes() {
         [b'0'..=b'9', ..] => format!("key_{name}"),
@@ -81,55 +79,6 @@ fn label_name(key: &str) -> String {
         [b'_', ..] => format!("key{name}"),
         _ => name,
     }
-}
-
-/// Returns the name that Thanos 0.41 gives to an attribute. It joins underscores, except for those around a name such as `__a__`.
-fn label_name_of_thanos(key: &str) -> String {
-    let reserved = key.strip_prefix("__").and_then(|rest| rest.strip_suffix("__"));
-    let mut letters =
-        Vec::from_iter(reserved.unwrap_or(key).chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }));
-    letters.dedup_by(|a, b| *a == '_' && *b == '_');
-    let name = String::from_iter(letters);
-    match reserved {
-        Some(_) => format!("__{name}__"),
-        None if name.starts_with(|c: char| c.is_ascii_digit()) => format!("key_{name}"),
-        None => name,
-    }
-}
-
-/// Describes an attribute whose label has another name in Thanos, unless the flags choose one of the two.
-pub(super) fn unclear_name(flags: &OtlpFlags, attributes: &[KeyValue]) -> Option<String> {
-    if flags.label_names.is_some() || !escapes(flags.strategy) {
-        return None;
-    }
-    let is_unusual = |key: &&str| key.split(|c: char| !c.is_ascii_alphanumeric()).any(str::is_empty);
-    attributes.iter().map(|attribute| attribute.key.as_str()).filter(is_unusual).find_map(|key| {
-        let own = label_name(key);
-        let of_thanos = label_name_of_thanos(key);
-        (own != of_thanos).then(|| {
-            format!(
-                "an attribute of OTLP becomes the label {own:.100}, but {of_thanos:.100} in Thanos 0.41; set \
-                 --farview.otlp-label-names=thanos to continue the series of Thanos, or else --farview.otlp-label-names=prometheus"
-            )
-        })
-    })
-}
-
-/// Converts attributes to labels. The values of attributes that get the same name are joined.
-pub(super) fn labels<'a>(flags: &OtlpFlags, attributes: impl IntoIterator<Item = &'a KeyValue>) -> LabelMap {
-    let mut attributes = Vec::from_iter(attributes);
-    attributes.sort_by_key(|attribute| &attribute.key);
-    let mut labels = LabelMap::new();
-    for attribute in attributes {
-        let name = match flags.label_names {
-            _ if !escapes(flags.strategy) => attribute.key.clone(),
-            Some(LabelNames::Thanos) => label_name_of_thanos(&attribute.key),
-            Some(LabelNames::Prometheus) | None => label_name(&attribute.key),
-        };
-        let value = labels.entry(name).or_default();
-        value.extend([if value.is_empty() { "" } else { ";" }, &text(attribute)]);
-    }
-    labels
 }
 
 /// Returns the value of an attribute as text.
@@ -173,12 +122,6 @@ pub(super) fn plain(number: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn thanos_joins_underscores() {
-        let names = ["_a", "a..b", "__a..b__", "__a", "1.a", "a.b"].map(label_name_of_thanos);
-        assert_eq!(names, ["_a", "a_b", "__a_b__", "_a", "key_1_a", "a_b"]);
-    }
 
     /// The files have the results of Prometheus' library `otlptranslator` 1.0.0.
     #[test]

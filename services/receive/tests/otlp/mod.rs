@@ -34,14 +34,14 @@ async fn equal_series_of_two_scopes_are_reported_or_get_labels() {
 #[tokio::test]
 async fn label_names_are_those_of_thanos_on_request() {
     let request = serde_json::from_str(&two_scopes().to_string().replace("db.name", "db..name")).unwrap();
-    for (flags, label) in [(&[][..], "db__name"), (&["--farview.otlp-label-names=thanos"], "db_name")] {
+    for (flags, label) in [(&[][..], "db__name"), (&["--farview.otlp-spelling=thanos"], "db_name")] {
         let stage = Stage::start(flags).await;
         check(send(&stage, &request).await, 200, "");
         stage
             .expect(&[&format!("{{__name__=db_time_seconds_total, {label}=a, tenant_id=default-tenant}} [5.0]")])
             .await;
         let info = InfoClient::new(stage.channel.clone()).info(InfoRequest::default()).await.unwrap();
-        assert_eq!(format!("{info:?}").contains("--farview.otlp-label-names"), flags.is_empty());
+        assert_eq!(format!("{info:?}").contains("--farview.otlp-spelling"), flags.is_empty());
     }
 }
 
