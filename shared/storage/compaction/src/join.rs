@@ -44,8 +44,10 @@ impl Joiner {
         };
         let has_pod =
             |own: &Labels| own.get(TENANT_LABEL).is_some() && senders.iter().any(|other| has_pod_label(own, other));
+        // Receivers may have only shares of a series. Penalties would drop some of their samples, and hide the scrape interval.
+        let is_pushed = inputs.iter().any(|input| input.external.get(TENANT_LABEL).is_some());
         Self {
-            overlap,
+            overlap: if is_pushed && overlap == Overlap::Penalty { Overlap::Fill } else { overlap },
             labels: senders.iter().any(has_pod).then(|| senders.clone()),
             blocks: inputs.iter().map(|input| input.block).collect(),
             sources: inputs.iter().zip(&senders).map(source).collect(),

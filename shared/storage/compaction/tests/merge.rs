@@ -308,8 +308,10 @@ async fn all_samples_of_receivers_are_kept_but_not_those_of_two_servers() {
             meta.thanos = Some(ThanosMeta { labels: external.collect(), ..meta.thanos.unwrap_or_default() });
             input(&Arc::new(meta), replica as usize)
         });
-        let options = Options { overlap: Overlap::Fill, ..Options::default() };
-        let found = merged(folder.path(), inputs.into(), &options).await.unwrap();
-        assert_eq!(samples(&found[&labels(0)]).len(), expected, "{label}");
+        for overlap in [Overlap::Fill, Overlap::Penalty] {
+            let options = Options { overlap, ..Options::default() };
+            let found = merged(folder.path(), inputs.to_vec(), &options).await.unwrap();
+            assert_eq!(samples(&found[&labels(0)]).len(), expected, "{label} {overlap:?}");
+        }
     }
 }
