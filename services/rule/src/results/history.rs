@@ -272,6 +272,8 @@ impl History {
         if let Some(error) = self.journal_error() {
             return Err(Unreadable::NoJournal(error));
         }
+        // The past ends with the present until the first evaluation.
+        let has_begun = now() - until > VISIBLE_AFTER;
         if self.recent.is_none() {
             tokio::time::sleep(duration((self.earlier.started + VISIBLE_AFTER - now()).min(VISIBLE_AFTER))).await;
         }
@@ -286,7 +288,7 @@ impl History {
             Box::pin(self.read_first_results((book, group), &mut past, until)).await?;
         }
         let of_replicas = past.is_of_replica.then(|| self.of_replicas());
-        if Box::pin(of_replicas.as_ref().unwrap_or(self).has_thanos_gone_on(group, &past, until)).await? {
+        if Box::pin(of_replicas.as_ref().unwrap_or(self).has_thanos_gone_on(group, &past, until, has_begun)).await? {
             tracing::info!(
                 group = group.id,
                 "Thanos has evaluated the group since its last progress, so it does not catch up"

@@ -14,7 +14,6 @@ use super::{CATCHING_UP, EVALUATED, History, Past, Unreadable, any_of, names_of}
 use crate::book::{GroupEntry, selector_text};
 use crate::client::missing_input::MissingInput;
 use crate::client::{Failure, Query};
-use crate::clock::now;
 use farview_model::time::{rfc3339_seconds, unix_millis};
 use farview_model::{METRIC_NAME, Matcher, TimeRange};
 use farview_rules::{ALERTS_FOR_STATE, Sample};
@@ -22,7 +21,7 @@ use farview_storeapi::Role;
 use std::collections::HashSet;
 use std::time::Duration;
 
-/// Maximum time for which the queries delay the first evaluation. Later attempts do not delay any, and have no limit.
+/// Maximum time for which the queries delay the first evaluation.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for which Thanos has to run before its results are in blocks, in ms.
 const IN_BLOCKS_AFTER: i64 = 3_600_000;
@@ -30,12 +29,14 @@ const IN_BLOCKS_AFTER: i64 = 3_600_000;
 const ENOUGH_METRICS: usize = 3;
 
 impl History {
-    /// Returns whether Thanos has evaluated the group between its stored progress and the time `until`, in ms.
+    /// Returns whether Thanos has evaluated the group between its stored progress and the time `until`, in ms. A group that
+    /// `has_begun` without its past does not wait for the result.
     pub(super) async fn has_thanos_gone_on(
         &self,
         group: &GroupEntry,
         past: &Past,
         until: i64,
+        has_begun: bool,
     ) -> Result<bool, Unreadable> {
         let Some(progress) = past.evaluated.or(past.of_other_groups) else { return Ok(false) };
         // The progress may be that of a replica or another member, which has run beside Thanos.
@@ -50,7 +51,7 @@ impl History {
         }
         let has_blocks = until - later > IN_BLOCKS_AFTER;
         let mut missing = Vec::new();
-        let limit = if until + TIMEOUT.as_millis() as i64 > now() { TIMEOUT } else { Duration::MAX };
+        let limit = if has_begun { Duration::MAX } else { TIMEOUT };
         let search = async {
             let idle = TimeRange::new(later, until.min(self.earlier.started));
             Ok(self.has_other_times(group, past, until, &mut missing).await?
