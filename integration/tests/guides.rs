@@ -263,14 +263,16 @@ async fn keep_the_volume_of_a_receiver() {
 
 #[tokio::test]
 async fn export_downsampled_history() {
-    // This series begins and ends between two steps.
-    let brief = r#"seq 1767261660 30 1767261720 | sed 's/^/up{job="brief"} 7 /' | cat - history.om >all.om
+    // One series begins and ends between two steps. The other one is reset there.
+    let brief = r#"printf 'up{job="reset"} %s %s\n' 1000 1767261660 1 1767261690 2 1767261720 >reset.om
+        seq 1767261660 30 1767261720 | sed 's/^/up{job="brief"} 7 /' | cat - reset.om history.om >all.om
         farview tools import --from-openmetrics=all.om --label='cluster="east"' --objstore.config-file=bucket.yml"#;
     let mut terminal = Terminal::after(&[FILES, brief]).await;
     terminal.run(EXPIRE_RAW_DATA).await;
     terminal.serve().await;
     terminal.follow("moving.md", "Downsampled history").await;
     terminal.run("grep brief up.om\n# 7 1767261900").await;
+    terminal.run("grep reset up.om\n# 1000 1767261900").await;
 }
 
 #[tokio::test]
