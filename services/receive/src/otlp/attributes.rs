@@ -36,14 +36,15 @@ pub(super) fn unclear_label(flags: &OtlpFlags, attributes: &[KeyValue]) -> Optio
     if flags.spelling.is_some() || !attributes.iter().any(is_unusual) {
         return None;
     }
+    let as_thanos = OtlpFlags { spelling: Some(Spelling::Thanos), ..flags.clone() };
     let own = labels(flags, attributes);
-    let of_thanos = labels(&OtlpFlags { spelling: Some(Spelling::Thanos), ..flags.clone() }, attributes);
-    // The values may be those of another tenant than the reader's.
-    let describe_first = |all: &LabelMap, others: &LabelMap| {
-        let (name, _) = all.iter().find(|(name, value)| others.get(*name) != Some(value))?;
-        Some(if others.contains_key(name) { format!("one value of {name}") } else { format!("the label {name}") })
-    };
-    let first = describe_first(&own, &of_thanos)?;
-    let second = describe_first(&of_thanos, &own).filter(|second| *second != first);
-    Some(describe(&first, second.as_deref().unwrap_or("another one")))
+    let of_thanos = labels(&as_thanos, attributes);
+    let (name, _) = own.iter().find(|(name, value)| of_thanos.get(*name) != Some(value))?;
+    let mut keys = attributes.iter().map(|attribute| &attribute.key).filter(|_| escapes(flags.strategy));
+    let other_name = keys.find(|key| label_name(key) == *name).map(|key| thanos::label_name(key));
+    Some(match other_name.filter(|other| other != name) {
+        Some(other) => describe(&format!("the label {name}"), &other),
+        // The values may be those of another tenant than the reader's.
+        None => describe(&format!("one value of {name}"), "another one"),
+    })
 }

@@ -41,7 +41,7 @@ async fn label_names_are_those_of_thanos_on_request() {
             .expect(&[&format!("{{__name__=db_time_seconds_total, {label}=a, tenant_id=default-tenant}} [5.0]")])
             .await;
         let info = InfoClient::new(stage.channel.clone()).info(InfoRequest::default()).await.unwrap();
-        assert_eq!(format!("{info:?}").contains("--farview.otlp-spelling"), flags.is_empty());
+        assert_eq!(format!("{info:?}").contains("the label db__name, but with db_name"), flags.is_empty());
     }
 }
 
