@@ -274,10 +274,8 @@ impl Deliveries {
         for (key, info) in senders {
             let has_ended = outages.get_mut(key).is_some_and(|outage| !outage.announce(info, &targets[key], now));
             if has_ended && let Some(outage) = outages.remove(key) {
-                match outage.is_brief() {
-                    true => drop(delayed.insert(key.clone(), now)),
-                    false => self.late.lock().watch(info, outage.into_gaps(), now),
-                }
+                delayed.extend(outage.is_brief().then(|| (key.clone(), now)));
+                self.late.lock().watch(info, outage.into_gaps(), now);
             }
         }
     }
@@ -527,6 +525,7 @@ mod tests {
         assert!(deliveries.late_backlogs(None).is_empty());
         add(&head, "up", minutes(31..=40), 1.0);
         announced(&deliveries, &head, 45 * MINUTE);
+        assert!(deliveries.late_backlogs(None)[0].is_hint(), "rules must not wait for it");
         let count = |cluster: &str, since: i64| {
             let matchers = vec![farview_model::Matcher::equal("cluster", cluster)];
             let request = SelectRequest::new(TimeRange::new(since * MINUTE, 45 * MINUTE), matchers);
@@ -590,6 +589,29 @@ mod tests {
     }
 
     #[test]
+    fn an_agent_that_stops_with_another_cluster_is_not_missing_beside_its_replica() {
+        let head = Head::new(0);
+        add(&head, "up", minutes(0..=30), 1.0);
+        for (replica, last) in [("a", 30), ("b", 40)] {
+            add_series(&head, [replica, "east", "up", "kubelet"], minutes(0..=last), 1.0);
+        }
+        assert!(other_clusters(&deliveries(), &head, 40 * MINUTE).is_empty());
+    }
+
+    #[test]
+    fn a_backlog_after_a_brief_delay_is_reported() {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        let deliver = |scrapes: std::ops::RangeInclusive<i64>, now: i64| {
+            add(&head, "up", scrapes.map(|scrape| scrape * 5_000), 1.0);
+            announced(&deliveries, &head, now * 5_000);
+            deliveries.late_backlogs(None).len()
+        };
+        let rounds = [deliver(0..=200, 200), deliver(200..=200, 208), deliver(209..=209, 209), deliver(201..=215, 215)];
+        assert_eq!(rounds, [0, 0, 0, 1]);
+    }
+
+    #[test]
     fn an_agent_with_a_further_label_is_a_sender_but_the_shards_of_a_database_are_none() {
         for (label, values, expected) in [
             ("prometheus", ["a", "a"], 2),
@@ -639,7 +661,8 @@ mod tests {
         let head = Head::new(0);
         add(&head, "up", minutes(0..=30), 1.0);
         add_series(&head, ["a", "ceph", "up", "rook"], minutes(0..=30), 1.0);
-        add_series(&head, ["east", "ceph", "up", "rook"], minutes(0..=40), 1.0);
+        let of_east = [(METRIC_NAME, "up"), ("cluster", "ceph"), ("job", "rook"), ("instance", "east")];
+        add_labels(&head, "east", &Labels::from_pairs(of_east), minutes(0..=40), 1.0);
         let expected = Labels::from_pairs([("cluster", "ceph"), ("job", "rook"), ("tenant_id", "t")]);
         assert_eq!(announced(&deliveries(), &head, 40 * MINUTE).unwrap().other_labels, [expected]);
     }

@@ -10,12 +10,13 @@
 use super::gaps::{Gap, Gaps};
 use super::targets::samples_of;
 use farview_head::Head;
-use farview_model::time::rfc3339_seconds;
 use farview_model::{ExternalLabels, TimeRange};
-use farview_storeapi::{Notice, SelectRequest, SenderInfo};
+use farview_storeapi::{Notice, SelectRequest, SenderInfo, notice};
 
 /// Time for which a gap is watched, and for which a late backlog is reported, in ms.
 const KEPT_FOR: i64 = 3 * 3_600_000;
+/// Time in which the requests of a sender may overtake each other without a report, in ms.
+const USUAL_DELAY: i64 = 10_000;
 /// Maximum number of outages that are watched.
 const MAX_OUTAGES: usize = 1_000;
 
@@ -31,15 +32,7 @@ struct Ended {
 
 impl Ended {
     fn notice(&self) -> Option<Notice> {
-        let times = self.filled?;
-        let text = format!(
-            "the sender {} has delivered samples between {} and {} after rules had stopped waiting for them, so recorded series and alerts \
-             of these times lack them",
-            self.sender.name,
-            rfc3339_seconds(times.mint),
-            rfc3339_seconds(times.maxt)
-        );
-        Some(Notice { times, ..Notice::info(text) })
+        Some(notice::late_backlog(&self.sender.name, self.filled?))
     }
 }
 
@@ -57,7 +50,10 @@ impl LateBacklogs {
     /// Watches the gaps of an outage that has ended at a time, in ms.
     pub(super) fn watch(&mut self, sender: &SenderInfo, gaps: Gaps, now: i64) {
         let gaps = Vec::from_iter(gaps.into_all());
-        if !gaps.is_empty() && self.0.len() < MAX_OUTAGES {
+        if !gaps.is_empty() {
+            if self.0.len() >= MAX_OUTAGES {
+                self.0.remove(self.0.iter().position(|ended| ended.filled.is_none()).unwrap_or(0));
+            }
             self.0.push(Ended { sender: sender.clone(), gaps, since: now, filled: None });
         }
     }
@@ -67,7 +63,10 @@ impl LateBacklogs {
         self.0.retain(|ended| now - ended.since < KEPT_FOR);
         for ended in &mut self.0 {
             let filled = ended.gaps.extract_if(.., |gap| has_samples(head, gap));
-            let Some(times) = filled.map(|gap| gap.around).reduce(TimeRange::union) else { continue };
+            let times = filled.map(|gap| gap.around).reduce(TimeRange::union);
+            let Some(times) = times.filter(|_| ended.filled.is_some() || now - ended.since > USUAL_DELAY) else {
+                continue;
+            };
             let earlier = ended.filled.replace(ended.filled.map_or(times, |earlier| earlier.union(times)));
             ended.since = now;
             if let Some(notice) = ended.notice().filter(|_| earlier.is_none()) {

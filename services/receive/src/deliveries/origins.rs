@@ -51,13 +51,14 @@ impl<'a> Origins<'a> {
             if own.is_some_and(|own| own.iter().any(has_stopped_alone)) {
                 return true;
             }
+            let is_running =
+                |(_, target): &(&Key, &Target<'_>)| target.last() > stopped.maxt || !was_due(target, stopped.maxt);
+            // The other agent of a pair still scrapes the target.
+            if all.iter().any(|one| is_running(one) && !one.1.series.has_ended()) {
+                return false;
+            }
             // A steady sender that has stopped as a whole is judged by itself.
-            let goes_on = || {
-                theirs
-                    .values()
-                    .flatten()
-                    .any(|(_, target)| target.last() > stopped.maxt || !was_due(target, stopped.maxt))
-            };
+            let goes_on = || theirs.values().flatten().any(is_running);
             // Nobody expects the others. A batch job has ended at another time, or has a name that the silent sender uses itself.
             let began = stopped.mint + MAX_INTERVAL;
             let is_young_target = || {
@@ -66,10 +67,7 @@ impl<'a> Origins<'a> {
                     && all.iter().any(|(_, target)| !was_due(target, began - QUEUE_SPREAD))
             };
             return all.iter().any(|(key, target)| {
-                !self.late.contains(*key)
-                    && !target.series.has_ended()
-                    && stopped.contains(target.last())
-                    && was_due(target, stopped.maxt)
+                !self.late.contains(*key) && !target.series.has_ended() && stopped.contains(target.last())
             }) && (goes_on() || is_young_target());
         }
         if own.is_some() {

@@ -96,8 +96,8 @@ impl Outage {
         TimeRange::new(self.began - MAX_INTERVAL, self.late_at - overdue_after)
     }
 
-    /// Takes the result of a search. `is_other` tells whether series with some labels, job, instance and last samples may be its own. `tenant` has the labels
-    /// that all of them share.
+    /// Takes the result of a search. `is_other` tells whether series with some labels, job, instance and last samples may be its own.
+    /// `tenant` has the labels that all of them share.
     pub(super) fn update(
         &mut self,
         info: &SenderInfo,

@@ -30,6 +30,7 @@ const UNTOLD_SHARDS: &str =
     "Thanos does not announce its shards, so this answer lacks blocks if one of them has no store";
 const ID_PATTERN: &str = "This answer lacks the other blocks unless another store has them";
 const SHARED_JOURNAL: &str = "so that each group serves only its own series";
+const LATE_BACKLOG: &str = "after its newer ones, so recorded series and alerts of these times may lack them";
 const PARTS_OF_WRITES: &str = "the write requests of the last seconds may be included only in part, because a receiver is slow, has \
      just loaded samples from elsewhere, or has a wrong clock; repeat the query";
 
@@ -103,9 +104,17 @@ impl Notice {
     /// Returns whether the answer is complete despite this message, as far as anyone can tell.
     pub fn is_hint(&self) -> bool {
         self.is_info
-            && [SECOND_ADDRESS, UNSEEN_SERVERS, UNTOLD_SHARDS, ID_PATTERN, PARTS_OF_WRITES, SHARED_JOURNAL]
-                .iter()
-                .any(|end| self.text.ends_with(end))
+            && [
+                SECOND_ADDRESS,
+                UNSEEN_SERVERS,
+                UNTOLD_SHARDS,
+                ID_PATTERN,
+                PARTS_OF_WRITES,
+                SHARED_JOURNAL,
+                LATE_BACKLOG,
+            ]
+            .iter()
+            .any(|end| self.text.ends_with(end))
     }
 
     /// Returns whether it is a notice of [`delayed`].
@@ -272,6 +281,15 @@ pub fn journal_behind(since: Option<i64>, rest: &str) -> Notice {
 /// last seconds. As a warning, it would hold up all rules for as long as a receiver is overloaded.
 pub fn parts_of_writes() -> Notice {
     Notice::info(PARTS_OF_WRITES)
+}
+
+/// Returns the notice about samples that have come too late for rules. It is a hint, because they are stored and nothing is left to wait for.
+pub fn late_backlog(sender: &str, times: TimeRange) -> Notice {
+    let [from, until] = [times.mint, times.maxt].map(rfc3339);
+    Notice {
+        times,
+        ..Notice::info(format!("the sender {sender} has delivered samples between {from} and {until} {LATE_BACKLOG}"))
+    }
 }
 
 /// Returns the text of a hint about members of a journal that differ in a label. `flag` names the journal.
