@@ -171,6 +171,22 @@ async fn results_count_once_if_a_rule_gets_a_label_in_a_quick_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_ruler_ends_the_progress_of_a_rule_that_was_behind_although_the_receiver_adds_a_label() {
+    let mut setup = Setup::start(json!([])).await;
+    setup.ruler.kill().await.unwrap();
+    let time = now();
+    let name = "farview_rule_evaluated_timestamp_seconds";
+    let mark = Labels::from_pairs([("__name__", name), ("rule", "level"), ("rule_group", "a"), ("ruler", "a")]);
+    let behind = Scrapes::from([(mark, [(time, (time / 1_000 - 3) as f64)].into())]);
+    scrapes::push(&setup.url, &behind, TimeRange::new(time, time)).await.unwrap();
+    let selector = format!("{name}{{rule='level'}}");
+    setup.receiver.until(&selector, &[], "the progress", |answer| !answer.vector().is_empty()).await.unwrap();
+    setup.ruler.restart().unwrap();
+    let has_ended = |answer: &Answer| answer.vector().is_empty() && answer.is_complete();
+    setup.receiver.until(&selector, &[], "its end", has_ended).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn unsent_results_are_missing_and_their_alerts_survive_a_restart() {
     let mut setup = Setup::start(json!([])).await;
     setup.receiver.kill().await.unwrap();

@@ -412,6 +412,11 @@ impl History {
         past.stored_at = newest;
         // The others are not ended, because they could be those of another ruler.
         past.marks.retain(is_of_group);
+        if past.marks.iter().any(|mark| rule_of(mark).is_some()) {
+            // With a label that the destination adds, a stale marker would end another series.
+            let added = Box::pin(self.added_labels(group)).await.unwrap_or_default();
+            past.marks.iter_mut().for_each(|mark| *mark = mark.without(|name| added.get(name).is_some()));
+        }
         past.query_offset = last_set.filter(|set| newest - set.t <= interval).map(|set| namesakes::query_offset(&set));
         let offset = past.query_offset.unwrap_or(group.query_offset);
         if let Some(recent) = self.recent.as_deref() {
