@@ -274,6 +274,7 @@ impl farview_bootstrap::App for App {
         }
         let is_in_hashring = config.members.services.is_empty() && config.tenants.hashrings.is_set();
         rules.tenants.own_endpoint = config.members.local_endpoint.clone().filter(|_| is_in_hashring);
+        let unknown_label = crate::members::unknown_pod_label(&config);
         let (journal, membership) = join(&config, &rules.tenants, &process, &instance_id).await?;
         let shards = membership.shards.clone();
         let limits = &config.limits;
@@ -287,6 +288,7 @@ impl farview_bootstrap::App for App {
             journal: Arc::clone(&journal),
             rules: Arc::clone(&receiver.rules),
             pod: config.members.services.is_empty().then(|| shards.info().member),
+            unknown_label,
         };
         let (rules, watching) = (Arc::clone(&receiver.rules), watch(Arc::clone(&receiver), labels.clone()));
         process.tasks.spawn("tenants", move |stop| async move {
