@@ -8,12 +8,13 @@
 //! present.
 //!
 //! The invariant: without such evidence, the progress counts, so that no missed time is left out. While the evidence cannot be read, neither
-//! can the past, and the group evaluates only the present.
+//! can the past, and the group evaluates only the present, for at most [`MAX_WAIT`].
 
 use super::{CATCHING_UP, EVALUATED, History, Past, Unreadable, any_of, names_of};
 use crate::book::{GroupEntry, selector_text};
 use crate::client::missing_input::MissingInput;
 use crate::client::{Failure, Query};
+use crate::clock::now;
 use farview_model::time::{rfc3339_seconds, unix_millis};
 use farview_model::{METRIC_NAME, Matcher, TimeRange};
 use farview_rules::{ALERTS_FOR_STATE, Sample};
@@ -23,6 +24,8 @@ use std::time::Duration;
 
 /// Maximum time for which the queries delay the first evaluation.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for which a group waits for sources that may have the evidence, in ms. After an hour, it would give up its past.
+const MAX_WAIT: i64 = 30 * 60_000;
 /// Time for which Thanos has to run before its results are in blocks, in ms.
 const IN_BLOCKS_AFTER: i64 = 3_600_000;
 /// Number of metrics with results after which the other ones of a group are not read.
@@ -63,28 +66,30 @@ impl History {
             Some(Role::Receive) => self.recent.is_none(),
             _ => false,
         };
-        match found {
-            Ok(Ok(true)) => Ok(true),
+        let problem = match found {
+            Ok(Ok(true)) => return Ok(true),
             // Without remote write, the results of a short time were lost with the volume.
-            _ if self.recent.is_some() && !has_blocks => Ok(false),
-            Ok(Ok(false)) => {
-                missing.into_iter().find(has_results).map_or(Ok(false), |lack| Err(Unreadable::Incomplete(lack.text)))
+            _ if self.recent.is_some() && !has_blocks => return Ok(false),
+            Ok(Ok(false)) => match missing.into_iter().find(has_results) {
+                Some(lack) if now() - until < MAX_WAIT => return Err(Unreadable::Incomplete(lack.text)),
+                Some(lack) => lack.text,
+                None => return Ok(false),
+            },
+            Ok(Err(Failure::Unavailable(error))) if now() - until < MAX_WAIT => {
+                return Err(Unreadable::Unavailable(error));
             }
-            Ok(Err(Failure::Unavailable(error))) => Err(Unreadable::Unavailable(error)),
-            // No attempt would succeed.
-            Ok(Err(Failure::Rejected(error))) => {
-                let text = format!(
-                    "the group {} catches up from {} although its results cannot be read; if Thanos has evaluated it since then, these \
-                     times count twice",
-                    group.id,
-                    rfc3339_seconds(progress)
-                );
-                tracing::warn!(error, "{text}");
-                self.notices.lock().insert(text);
-                Ok(false)
-            }
-            Err(_) => Err(Unreadable::Incomplete("the query for its last results is slow".to_owned())),
-        }
+            Ok(Err(Failure::Unavailable(error) | Failure::Rejected(error))) => error,
+            Err(_) => return Err(Unreadable::Incomplete("the query for its last results is slow".to_owned())),
+        };
+        let text = format!(
+            "the group {} catches up from {} although its results cannot be read; if Thanos has evaluated it since then, these times count \
+             twice",
+            group.id,
+            rfc3339_seconds(progress)
+        );
+        tracing::warn!(error = problem, "{text}");
+        self.notices.lock().insert(text);
+        Ok(false)
     }
 
     /// Returns whether the group has stored alerts in a range in which no process of Farview has run.
