@@ -232,14 +232,12 @@ impl Converter<'_> {
     /// Returns the name of a metric, or `None` if nothing of it is left. `last` is the word with which it must end.
     fn metric_name(&mut self, Metric { name, unit, .. }: &Metric, last: Option<&str>) -> Option<String> {
         let usual = names::metric_name(self.flags.strategy, name, unit, last)?;
-        if self.flags.spelling == Some(Spelling::Prometheus) {
-            return Some(usual);
+        match (self.flags.spelling, thanos::other_name(self.flags.strategy, &usual, unit, last)) {
+            (Some(Spelling::Thanos), Some(of_thanos)) => return Some(of_thanos),
+            (None, Some(of_thanos)) => self.intake.outcome.unclear_name = Some(thanos::describe(&usual, &of_thanos)),
+            _ => {}
         }
-        let of_thanos = thanos::metric_name(self.flags.strategy, name, unit, last)?;
-        if self.flags.spelling.is_none() && usual != of_thanos {
-            self.intake.outcome.unclear_name = Some(thanos::describe(&usual, &of_thanos));
-        }
-        Some(if self.flags.spelling.is_some() { of_thanos } else { usual })
+        Some(usual)
     }
 
     fn point(&mut self, attributes: &[KeyValue], start: u64, time: u64, flags: u32) -> Result<Point, Refusal> {

@@ -38,19 +38,18 @@ pub(super) fn text(attribute: &KeyValue) -> String {
     }
 }
 
-/// Returns the name of a metric. Thanos keeps an underscore for the end of a unit such as `[degF]`.
-pub(super) fn metric_name(strategy: Strategy, name: &str, unit: &str, last: Option<&str>) -> Option<String> {
-    let usual = names::metric_name(strategy, name, unit, last)?;
+/// Returns the name of a metric in Thanos, if it is not the `usual` one. Thanos keeps an underscore for the end of a unit such as `[degF]`.
+pub(super) fn other_name(strategy: Strategy, usual: &str, unit: &str, last: Option<&str>) -> Option<String> {
     let end = unit.split_once('/').map_or(unit, |(_, per)| per).trim();
     let has_underscore = strategy == Strategy::UnderscoreEscapingWithSuffixes
         && !end.contains(['{', '}'])
         && end.contains(|letter: char| letter.is_ascii_alphanumeric())
         && !end.ends_with(|letter: char| letter.is_ascii_alphanumeric() || letter == ':');
+    if !has_underscore {
+        return None;
+    }
     let ending = last.map(|word| format!("_{word}")).unwrap_or_default();
-    Some(match usual.strip_suffix(&ending) {
-        Some(stem) if has_underscore => format!("{stem}_{ending}"),
-        _ => usual,
-    })
+    usual.strip_suffix(&ending).map(|stem| format!("{stem}_{ending}"))
 }
 
 /// Describes a text that Thanos spells differently.
@@ -76,7 +75,11 @@ mod tests {
             r#"{"arrayValue": {"values": [{"stringValue": "&"}]}}"#,
         ];
         assert_eq!(values.map(value), ["1e-7", "&", r#"["\u0026"]"#]);
-        let name = |(unit, last)| metric_name(Strategy::UnderscoreEscapingWithSuffixes, "a", unit, last).unwrap();
+        let name = |(unit, last)| {
+            let strategy = Strategy::UnderscoreEscapingWithSuffixes;
+            let usual = names::metric_name(strategy, "a", unit, last).unwrap();
+            other_name(strategy, &usual, unit, last).unwrap_or(usual)
+        };
         let units = [("[degF]", None), ("[degF]", Some("total")), ("%", None), ("{request}", None)];
         assert_eq!(units.map(name), ["a_degF_", "a_degF__total", "a_percent", "a"]);
     }
