@@ -3,7 +3,10 @@
 use super::bucket::{push_zeros, ruler_over, silent_cluster};
 use super::{addresses, arrival, now, rule_arguments, start};
 use axum::{Form, Json};
+use farview_integration::Farview;
 use farview_integration::alerts::{Inbox, Received};
+use farview_integration::process::Answer;
+use farview_testkit::until;
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -90,4 +93,37 @@ async fn an_alert_that_gets_an_old_start_from_a_part_of_a_backlog_is_held() {
     let _store = start(dir, "store", of_store, &[bucket, format!("--data-dir={}/store", dir.display())]).await;
     let alert = arrival(&inbox, "Flag", 0, Received::is_firing).await;
     assert!(alert.ends_at - alert.arrived > 5 * 60_000, "{alert:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn results_that_may_lack_a_late_backlog_have_an_info_also_from_the_cache_and_after_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut all, url) = crate::receive::start_all(dir.path(), &["--no-farview.compaction"]).await;
+    let began = now();
+    let push = async |metric: &str, minutes: std::ops::Range<i64>| {
+        push_zeros(&url, &[(metric, "west")], minutes.map(|minute| began + minute * 60_000).collect()).await;
+    };
+    push("cluster:up", -40..0).await;
+    push("up", -40..-10).await;
+    all.until("up", &[], "a warning about the sender", |answer| !answer.warnings().is_empty()).await.unwrap();
+    push("up", -5..20).await;
+    all.until("up", &[], "the end of the outage", Answer::is_complete).await.unwrap();
+    let has_info = async |all: &Farview, query: &str| {
+        let [start, end] = [30, 6].map(|minutes| (began / 60_000 * 60 - minutes * 60).to_string());
+        let params = [("query", query), ("start", &start), ("end", &end), ("step", "60")];
+        let answer = all.get("/api/v1/query_range", &params).await.unwrap();
+        answer.infos().iter().any(|text| text.contains("has delivered a backlog"))
+    };
+    assert!(!has_info(&all, "cluster:up").await);
+
+    push("up", -10..-5).await;
+    until("the info", async || has_info(&all, "cluster:up").await).await;
+    assert!(!has_info(&all, "up").await);
+    let object = dir.path().join("bucket/farview/journal/receive/late-backlogs.json");
+    let is_stored = async || std::fs::read_to_string(&object).is_ok_and(|text| text.contains("\"late\":[["));
+    until("the bucket has the times", is_stored).await;
+    all.kill().await.unwrap();
+    all.restart().unwrap();
+    all.ready().await.unwrap();
+    until("the info after the restart", async || has_info(&all, "cluster:up").await).await;
 }

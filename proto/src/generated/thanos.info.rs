@@ -197,6 +197,9 @@ pub struct FarviewSender {
     /// Whether the backlog has only just begun. Answers then have an info instead of a warning.
     #[prost(bool, tag = "9")]
     pub is_backlog_new: bool,
+    /// For each backlog that came too late for rules: the first and the last time of the results that may lack it.
+    #[prost(int64, repeated, tag = "10")]
+    pub late_backlogs: ::prost::alloc::vec::Vec<i64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FarviewDeletion {

@@ -472,6 +472,7 @@ impl Endpoints {
         let has_receivers = missing.iter().all(|one| one.replica_answers || Role::of(&one.component) != Role::Receive);
         let asks_receivers = criteria.api == Api::Store && criteria.store_matchers.is_empty();
         let mut delayed = Vec::new();
+        let late_backlogs = if asks_receivers { ledger.late_backlogs(criteria) } else { Vec::new() };
         if has_receivers && asks_receivers {
             delayed = ledger.delayed_senders(criteria, farview_host::now());
             delayed.retain(|sender| self.selector.keeps(&sender.labels));
@@ -532,6 +533,7 @@ impl Endpoints {
             unserved_times,
             lost_label,
             hints,
+            late_backlogs,
         }
     }
 
@@ -607,6 +609,8 @@ pub(crate) struct Matching {
     pub(crate) lost_label: Option<String>,
     /// Infos about servers of which DNS does not tell whether they exist.
     pub(crate) hints: Vec<Notice>,
+    /// Infos about samples that the results of rules may lack.
+    pub(crate) late_backlogs: Vec<Notice>,
 }
 
 impl Matching {

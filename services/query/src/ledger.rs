@@ -130,6 +130,8 @@ pub struct Ledger {
     declarations: Vec<Declaration>,
     /// By their names.
     senders: BTreeMap<String, senders::Sender>,
+    /// The senders whose backlogs came too late for rules, as the receivers announce them.
+    late_backlogs: Vec<farview_storeapi::SenderInfo>,
     expect_for: Duration,
     replica_labels: Vec<String>,
     started: SystemTime,
@@ -165,6 +167,7 @@ impl Ledger {
             absent,
             declarations,
             senders: BTreeMap::new(),
+            late_backlogs: Vec::new(),
             expect_for,
             replica_labels,
             started: now,

@@ -188,7 +188,7 @@ impl Fanout {
             run.warn(text);
         }
         run.add_skipped(&matching.skipped);
-        matching.hints.iter().for_each(|hint| run.add_info(hint.clone()));
+        matching.hints.iter().chain(&matching.late_backlogs).for_each(|hint| run.add_info(hint.clone()));
         for name in &matching.stale {
             run.warn(format!("the addresses of {name} have not been confirmed by DNS for over an hour"));
         }

@@ -21,7 +21,7 @@ use farview_config::tls::TlsServerFiles;
 use farview_journal::{Journal, JournalStore, Timing};
 use farview_member::{FOLDER_INTERVAL, JournalSettings, MemberSettings, Membership};
 use farview_model::error::with_causes;
-use farview_objstore::BucketConfig;
+use farview_objstore::{Bucket, BucketConfig};
 use farview_proto::thanos::exemplars_server::ExemplarsServer;
 use farview_proto::thanos::info::info_server::InfoServer;
 use farview_proto::thanos::metadata_server::MetadataServer;
@@ -150,6 +150,23 @@ async fn watch(receiver: Arc<Receiver>, labels: CommonLabels) {
     }
 }
 
+/// Stores the late backlogs, and reads those of the other members whenever this one gets other slots. Does not return.
+async fn store_late_backlogs(receiver: Arc<Receiver>, folder: Bucket) {
+    let Receiver { journal, deliveries, .. } = &*receiver;
+    let mut read_for = None;
+    loop {
+        let slots = Some(journal.slots());
+        if slots != read_for || !deliveries.late.is_stored() {
+            read_for = slots;
+            if let Err(error) = deliveries.late.sync(&folder, journal.now()).await {
+                // The journal reports that its bucket fails.
+                tracing::debug!(%error, "cannot read or write the late backlogs, retrying");
+            }
+        }
+        tokio::time::sleep(Duration::from_secs(2)).await;
+    }
+}
+
 pub(crate) fn rules(
     tenants: TenantFlags,
     write: &WriteFlags,
@@ -274,7 +291,6 @@ impl farview_bootstrap::App for App {
         }
         let is_in_hashring = config.members.services.is_empty() && config.tenants.hashrings.is_set();
         rules.tenants.own_endpoint = config.members.local_endpoint.clone().filter(|_| is_in_hashring);
-        let unknown_label = crate::members::unknown_pod_label(&config);
         let (journal, membership) = join(&config, &rules.tenants, &process, &instance_id).await?;
         let shards = membership.shards.clone();
         let limits = &config.limits;
@@ -288,7 +304,6 @@ impl farview_bootstrap::App for App {
             journal: Arc::clone(&journal),
             rules: Arc::clone(&receiver.rules),
             pod: config.members.services.is_empty().then(|| shards.info().member),
-            unknown_label,
         };
         let (rules, watching) = (Arc::clone(&receiver.rules), watch(Arc::clone(&receiver), labels.clone()));
         process.tasks.spawn("tenants", move |stop| async move {
@@ -296,6 +311,14 @@ impl farview_bootstrap::App for App {
                 .await;
             Ok(())
         });
+
+        if let Some(folder) = membership.folder.clone().filter(|_| config.tenants.expects_senders) {
+            let storing = store_late_backlogs(Arc::clone(&receiver), folder);
+            process.tasks.spawn("late backlogs", move |stop| async move {
+                stop.run_until_cancelled(storing).await;
+                Ok(())
+            });
+        }
 
         let store = JournalStore::new(
             Arc::clone(&journal),
@@ -306,15 +329,7 @@ impl farview_bootstrap::App for App {
         let common = labels.clone();
         let store = store.with_labels(labels.own.clone()).with_remarks(Arc::new(move |request: &SelectRequest| {
             let shared = common.shared_journal().map(Notice::info);
-            let late = own.deliveries.late_backlogs(Some(request));
-            own.admission
-                .verdict
-                .load()
-                .remarks(request)
-                .chain(common.notice(request))
-                .chain(shared)
-                .chain(late)
-                .collect()
+            own.admission.verdict.load().remarks(request).chain(common.notice(request)).chain(shared).collect()
         }));
         let metadata = FederatedServer::new(Arc::new(Metadata(Arc::clone(&receiver))));
         let writes =

@@ -20,7 +20,7 @@ use crate::config::TenantFlags;
 use farview_head::record::{self, RecordWriter, SeriesId};
 use farview_head::{Head, SeriesRef, Stream};
 use farview_model::{Labels, METRIC_NAME, Slots, TimeRange};
-use farview_storeapi::{Notice, SelectRequest, SenderInfo};
+use farview_storeapi::SenderInfo;
 use late::LateBacklogs;
 use origins::Origins;
 use outage::{Interrupted, LastSamples, Outage};
@@ -95,7 +95,7 @@ pub(crate) struct Deliveries {
     outages: Mutex<(BTreeMap<Key, Outage>, i64)>,
     /// The senders that have had a brief delay lately, each with its end in ms. A search at each of their delays would cost too much.
     delayed: Mutex<BTreeMap<Key, i64>>,
-    late: Mutex<LateBacklogs>,
+    pub(crate) late: LateBacklogs,
     /// The result of the last round, and the slots that it has read.
     announced: Mutex<(Vec<SenderInfo>, Slots)>,
 }
@@ -110,11 +110,6 @@ impl Deliveries {
     pub(crate) fn announced(&self, slots: Slots) -> Option<Vec<SenderInfo>> {
         let (senders, read) = &*self.announced.lock();
         (self.sender_labels.is_none() || read.contains_all(slots)).then(|| senders.clone())
-    }
-
-    /// Describes the backlogs that have come too late for rules: all of them, or those that matter for a request.
-    pub(crate) fn late_backlogs(&self, request: Option<&SelectRequest>) -> Vec<Notice> {
-        self.late.lock().notices(request)
     }
 
     fn is_sender_label(&self, name: &str) -> bool {
@@ -191,13 +186,14 @@ impl Deliveries {
         let senders = targets.iter().take(MAX_SENDERS).map(|(key, all)| (key.clone(), named(key, describe(key, all))));
         let mut senders = BTreeMap::from_iter(senders);
         self.follow_outages(&targets, &mut senders, slots, now);
-        self.late.lock().update(head, now);
+        senders.iter().for_each(|(key, info)| self.late.update(&info.name, &targets[key], now));
         let mut backlogs = self.backlogs.lock();
         backlogs.retain(|_, backlog| backlog.update(head, now));
         for (labels, backlog) in backlogs.iter() {
             let info = senders
                 .entry((labels.clone(), String::new()))
                 .or_insert_with_key(|key| named(key, SenderInfo::default()));
+            info.is_backlog_new = false;
             info.backlog_after = Some(backlog.arrived_until.min(info.backlog_after.unwrap_or(i64::MAX)));
         }
         drop(backlogs);
@@ -243,13 +239,12 @@ impl Deliveries {
         for (key, info) in senders.iter() {
             if let Some(outage) = outages.get(key) {
                 due.extend(outage.needs_search(info, is_due, now).then_some(key));
-            } else if let Some(outage) =
-                Outage::of(info, has_started, early.get(&key.0).copied(), !delayed.contains_key(key), now)
-            {
+            } else if let Some(outage) = Outage::of(info, has_started, early.get(&key.0).copied(), now) {
                 outages.insert(key.clone(), outage);
                 due.push(key);
             }
         }
+        due.retain(|key| !outages[*key].is_brief() || !delayed.contains_key(*key));
         if let Some(times) = due.iter().map(|key| outages[*key].times()).reduce(TimeRange::union) {
             *searched = now;
             let streams =
@@ -258,12 +253,13 @@ impl Deliveries {
             let steady = senders.values().filter(|info| info.is_steady).map(|info| info.labels.clone());
             let mut origins = Origins::new(targets, outages.keys().cloned().collect(), steady.collect());
             for key @ (own, _) in due {
+                let began = outages[key].began();
                 let stopped = outages[key].times();
                 let tenant = own.without(|name| self.is_sender_label(name));
                 let is_other = |labels: &Labels, target: [&str; 2], last: &LastSamples| {
                     labels.len() == own.len()
                         && labels.with(&tenant) == *labels
-                        && origins.may_be_from(own, stopped, labels, target, last)
+                        && origins.may_be_from(own, (began, stopped), labels, target, last)
                 };
                 outages
                     .entry(key.clone())
@@ -274,8 +270,10 @@ impl Deliveries {
         for (key, info) in senders {
             let has_ended = outages.get_mut(key).is_some_and(|outage| !outage.announce(info, &targets[key], now));
             if has_ended && let Some(outage) = outages.remove(key) {
-                delayed.extend(outage.is_brief().then(|| (key.clone(), now)));
-                self.late.lock().watch(info, outage.into_gaps(), now);
+                if outage.is_brief() {
+                    delayed.entry(key.clone()).or_insert(now);
+                }
+                self.late.watch(info, outage.missed(), &targets[key], now);
             }
         }
     }
@@ -325,6 +323,7 @@ mod tests {
     use super::*;
     use farview_head::point;
     use farview_model::STALE_NAN_BITS;
+    use farview_objstore::{BucketConfig, BucketMetrics};
 
     const MINUTE: i64 = 60_000;
 
@@ -512,26 +511,57 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_backlog_that_begins_after_the_wait_is_reported() {
-        let head = Head::new(0);
+    /// Returns the times of the late backlogs in minutes.
+    fn late_minutes(deliveries: &Deliveries) -> Vec<[i64; 2]> {
+        let all = deliveries.late.announced().into_iter().flat_map(|info| info.late_backlogs);
+        all.map(|times| [times.mint / MINUTE, times.maxt / MINUTE]).collect()
+    }
+
+    /// Lets a sender pause from minute 30 to 41, and go on until rules no longer wait for that time.
+    fn after_a_pause(head: &Head) -> Deliveries {
         let deliveries = deliveries();
-        add(&head, "up", minutes(0..=30), 1.0);
-        announced(&deliveries, &head, 40 * MINUTE);
-        for minute in 41..=45 {
-            add(&head, "up", [minute * MINUTE], 1.0);
-            announced(&deliveries, &head, minute * MINUTE);
+        add(head, "up", minutes(0..=30), 1.0);
+        announced(&deliveries, head, 40 * MINUTE);
+        for minute in 41..=42 {
+            add(head, "up", [minute * MINUTE], 1.0);
+            announced(&deliveries, head, minute * MINUTE);
         }
-        assert!(deliveries.late_backlogs(None).is_empty());
-        add(&head, "up", minutes(31..=40), 1.0);
-        announced(&deliveries, &head, 45 * MINUTE);
-        assert!(deliveries.late_backlogs(None)[0].is_hint(), "rules must not wait for it");
-        let count = |cluster: &str, since: i64| {
-            let matchers = vec![farview_model::Matcher::equal("cluster", cluster)];
-            let request = SelectRequest::new(TimeRange::new(since * MINUTE, 45 * MINUTE), matchers);
-            deliveries.late_backlogs(Some(&request)).len()
+        assert!(deliveries.outages.lock().0.is_empty() && late_minutes(&deliveries).is_empty());
+        deliveries
+    }
+
+    #[test]
+    fn a_backlog_that_begins_after_the_wait_is_reported_until_its_last_part_has_arrived() {
+        for replica in ["a", "b"] {
+            let head = Head::new(0);
+            let deliveries = after_a_pause(&head);
+            for (scrapes, now, until) in [(31..=35, 42, 42), (36..=40, 43, 43), (36..=40, 44, 43)] {
+                add_series(&head, [replica, "far west", "up", "node"], minutes(scrapes), 1.0);
+                announced(&deliveries, &head, now * MINUTE + 1_000);
+                assert_eq!(late_minutes(&deliveries), [[30, until]], "{replica}");
+            }
+            assert_eq!([44, 44 + 3 * 60].map(|minute| deliveries.late.problems(minute * MINUTE).len()), [1, 0]);
+        }
+    }
+
+    #[tokio::test]
+    async fn gaps_and_late_backlogs_outlast_their_receiver() {
+        let folder = tempfile::tempdir().unwrap();
+        let metrics = BucketMetrics::register(&mut Default::default());
+        let bucket = BucketConfig::folder(folder.path().to_owned()).create(metrics).unwrap();
+        let restart = async |old: Deliveries, now: i64| {
+            let new = deliveries();
+            for member in [&old, &old, &new] {
+                member.late.sync(&bucket, now).await.unwrap();
+            }
+            assert!(old.late.is_stored() && new.late.is_stored());
+            new
         };
-        assert_eq!([count("far west", 35), count("far west", 42), count("east", 35)], [1, 0, 0]);
+        let second = restart(after_a_pause(&Head::new(0)), 43 * MINUTE).await;
+        let head = Head::new(0);
+        add(&head, "up", minutes(31..=40), 1.0);
+        announced(&second, &head, 600 * MINUTE);
+        assert_eq!(late_minutes(&restart(second, 1_000_000 * MINUTE).await), [[30, 600]]);
     }
 
     #[test]
@@ -599,16 +629,23 @@ mod tests {
     }
 
     #[test]
-    fn a_backlog_after_a_brief_delay_is_reported() {
+    fn the_backlog_of_a_brief_delay_is_awaited_for_a_minute_and_reported_afterwards() {
         let head = Head::new(0);
         let deliveries = deliveries();
         let deliver = |scrapes: std::ops::RangeInclusive<i64>, now: i64| {
             add(&head, "up", scrapes.map(|scrape| scrape * 5_000), 1.0);
-            announced(&deliveries, &head, now * 5_000);
-            deliveries.late_backlogs(None).len()
+            let info = announced(&deliveries, &head, now * 5_000).unwrap();
+            assert_eq!(info.is_backlog_new, info.backlog_after.is_some(), "a gap causes no warning");
+            info.backlog_after.map(|time| time / 5_000)
         };
-        let rounds = [deliver(0..=200, 200), deliver(200..=200, 208), deliver(209..=209, 209), deliver(201..=215, 215)];
-        assert_eq!(rounds, [0, 0, 0, 1]);
+        // This delay leaves no gap. It must not hide the next one.
+        assert_eq!([deliver(0..=195, 195), deliver(195..=195, 199), deliver(196..=200, 200)], [None; 3]);
+        assert_eq!(deliver(200..=200, 208), None);
+        assert_eq!([deliver(209..=209, 209), deliver(210..=220, 220)], [Some(200); 2]);
+        assert_eq!(deliver(221..=221, 221), None);
+        assert!(late_minutes(&deliveries).is_empty());
+        deliver(201..=222, 222);
+        assert_eq!(late_minutes(&deliveries).len(), 1);
     }
 
     #[test]

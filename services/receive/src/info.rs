@@ -54,7 +54,9 @@ impl Info for ReceiverInfo {
         shards.newest_block = journal.newest_dropped();
         shards.inherited = self.inherited.as_ref().map(|state| state.borrow().clone());
         let lost = shards.inherited.as_ref().and_then(farview_storeapi::Inherited::problem);
-        let late = deliveries.late_backlogs(None).into_iter().map(|notice| notice.text);
+        let late = deliveries.late.problems(journal.now());
+        let mut senders = deliveries.announced(farview_model::Slots::default()).unwrap_or_default();
+        senders.extend(deliveries.late.announced());
         let problems = self.labels.problem().into_iter().chain(lost).chain(late).chain(self.receiver.unclear_name());
         // Query services use this answer for some seconds. It must therefore cover the samples that may arrive meanwhile: late ones, and
         // those of new tenants, which match the common labels.
@@ -77,7 +79,7 @@ impl Info for ReceiverInfo {
             notices: journal.problems().into_iter().chain(problems).collect(),
             data_version: if journal.is_open() { JournalTimeline::version(shards.slots) } else { 0 },
             shards: journal.is_open().then_some(shards),
-            senders: deliveries.announced(farview_model::Slots::default()).unwrap_or_default(),
+            senders,
             ..EndpointInfo::default()
         };
         Ok(Response::new(info.to_proto()))

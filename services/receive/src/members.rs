@@ -6,8 +6,6 @@ use crate::tenants;
 use farview_bootstrap::{ListenAddress, host_name};
 use farview_journal::Journal;
 use farview_model::Labels;
-use farview_series::Source;
-use farview_series::combine::turns::{TENANT_LABEL, has_pod_label};
 use farview_shards::Members;
 use farview_storeapi::{Notice, SelectRequest, notice};
 use std::net::{SocketAddr, UdpSocket};
@@ -77,27 +75,6 @@ pub(crate) struct CommonLabels {
     pub(crate) rules: Arc<Rules>,
     /// The name of this member, unless `--farview.receive-service` says who belongs to it.
     pub(crate) pod: Option<String>,
-    /// The result of [`unknown_pod_label`] at its start.
-    pub(crate) unknown_label: Option<String>,
-}
-
-/// Describes the risk if a member is about to take over a volume of Thanos, and nothing shows that the label of that pod is a receiver's.
-pub(crate) fn unknown_pod_label(config: &Config) -> Option<String> {
-    let path = &config.journal.path;
-    let is_of_thanos = std::fs::read_dir(path).ok()?.flatten().any(|tenant| tenant.path().join("wal").exists());
-    let common = config.tenants.common_labels();
-    let all = Labels::from_pairs(config.tenants.labels.iter().cloned());
-    let (name, _) =
-        all.iter().find(|(name, value)| common.get(name).is_none() && !Source::is_receiver_label(name, value))?;
-    let is_known = config.tenants.label_name == TENANT_LABEL && has_pod_label(&all, &common);
-    let has_others = services(config).is_ok_and(|all| !all.is_empty());
-    (is_of_thanos && has_others && !is_known && !farview_member::has_used(path)).then(|| {
-        format!(
-            "the label {name:?} makes the receivers of Thanos look like replicas, so a series whose scrapes alternate between them and \
-             Farview would lack half of its samples; until all have moved, send requests only to routers or to receivers of Farview, and \
-             then restart this one"
-        )
-    })
 }
 
 /// Returns the name of the StatefulSet in the default name of a member, such as `receive-0:10901`.
@@ -142,10 +119,7 @@ impl CommonLabels {
     }
 
     pub(crate) fn problem(&self) -> Option<String> {
-        self.difference()
-            .map(|label| describe(&label))
-            .or_else(|| self.shared_journal())
-            .or_else(|| self.unknown_label.clone())
+        self.difference().map(|label| describe(&label)).or_else(|| self.shared_journal())
     }
 
     /// As a replica label, the label hides samples. Otherwise, the answer shows all parts of each series.
@@ -174,22 +148,6 @@ mod tests {
         let (bucket, pod) = ("--objstore.config=x", "--receive.local-endpoint=r-0.r.ns.svc.cluster.local:1");
         assert_eq!(services(&[bucket, pod]).unwrap(), ["dns+r.ns.svc.cluster.local:1"]);
         assert_eq!(services(&[bucket, "--receive.local-endpoint=host-1.example.org:1"]).unwrap(), ["a:1", "b:1"]);
-    }
-
-    #[test]
-    fn a_pod_label_that_looks_like_that_of_a_server_is_reported() {
-        let volume = tempfile::tempdir().unwrap();
-        std::fs::create_dir_all(volume.path().join("shop/wal")).unwrap();
-        let is_reported = |value: &str| {
-            let flags = [
-                format!("--label=replica=\"{value}\""),
-                format!("--tsdb.path={}", volume.path().display()),
-                "--objstore.config=x".to_owned(),
-                "--farview.receive-service=a:1".to_owned(),
-            ];
-            super::unknown_pod_label(&farview_config::parse(flags).unwrap()).is_some()
-        };
-        assert_eq!(["host-a", "host-0", "receive-a"].map(is_reported), [true, false, false]);
     }
 
     #[tokio::test]

@@ -80,6 +80,7 @@ pub(crate) struct Block {
     /// The message about damage that the listing shows.
     damage: Option<String>,
     has_all_files: bool,
+    pub(crate) is_of_thanos_receiver: bool,
     /// The slot by which stores divide blocks.
     pub(crate) slot: u8,
     /// Estimated maximum size of a series in the index, in bytes.
@@ -125,6 +126,7 @@ impl Block {
             exempt: exempt.iter().map(BlockId::to_string).collect(),
             damage: block.damage().map(|damage| format!("{noun} {} is damaged{effect}: {damage}", meta.ulid)),
             has_all_files,
+            is_of_thanos_receiver: farview_block::inventory::provenance::is_of_thanos_receiver(&meta),
             series_len: known([stats.series_max_size, estimates.series, SERIES_LEN], MAX_SERIES_LEN),
             chunk_len: known([stats.chunk_max_size, estimates.chunk, CHUNK_LEN], MAX_CHUNK_LEN),
             id: meta.ulid,

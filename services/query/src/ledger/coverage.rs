@@ -8,8 +8,7 @@
 
 use super::record::{CLOCK_TOLERANCE, Record, State, ranges};
 use super::{Announcement, Api, EndpointCriteria, Ledger, Missing, without};
-use farview_model::{Labels, Slots, TimeRange};
-use farview_series::combine::turns::TENANT_LABEL;
+use farview_model::{Labels, Slots, TENANT_LABEL, TimeRange};
 use farview_storeapi::{EndpointInfo, Role};
 use std::cell::LazyCell;
 use std::collections::HashMap;

@@ -33,6 +33,16 @@ impl Ledger {
         }
     }
 
+    /// Reports whether a request can select results of rules. Those of unknown or removed rules are recognised by a colon in their name.
+    pub(super) fn may_select_results(&self, criteria: &EndpointCriteria<'_>) -> bool {
+        let of_name = || criteria.matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME);
+        let mut names = self.records().flat_map(|record| &record.rules).flat_map(|rules| &rules.names);
+        !criteria.matchers.is_empty()
+            && (criteria.matches_metric(ALERTS)
+                || of_name().any(|matcher| matcher.value().contains(':'))
+                || names.any(|name| criteria.matches_metric(name)))
+    }
+
     fn have_same_labels(&self, a: &RuleSet, b: &RuleSet) -> bool {
         without(&a.labels, &self.replica_labels) == without(&b.labels, &self.replica_labels)
     }

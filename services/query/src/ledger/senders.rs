@@ -9,7 +9,7 @@
 use super::{EndpointCriteria, Ledger, Missing};
 use farview_model::time::{rfc3339_seconds, unix_millis};
 use farview_model::{Labels, METRIC_NAME, TimeRange};
-use farview_storeapi::SenderInfo;
+use farview_storeapi::{Notice, SenderInfo, notice};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -24,6 +24,8 @@ const UNUSUAL_BY: i64 = 10_000;
 const EXPECTED_FOR: i64 = 36 * 3_600_000;
 /// Delay of a sender up to which the receivers have all series that have stopped with it, in ms.
 const IN_MEMORY_FOR: i64 = 45 * 60_000;
+/// Maximum number of late backlogs that one selector reports.
+const MAX_NOTICES: usize = 3;
 /// A name that only a selector for all metrics matches.
 const UNUSED_METRIC: &str = "?";
 
@@ -60,7 +62,7 @@ fn as_map<S: serde::Serializer>(labels: &Labels, out: S) -> Result<S::Ok, S::Err
 impl Sender {
     fn update(&mut self, announced: &[&SenderInfo], now: i64) {
         self.backlog_after = announced.iter().filter_map(|info| info.backlog_after).min();
-        self.is_backlog_new = announced.iter().all(|info| info.is_backlog_new);
+        self.is_backlog_new = announced.iter().all(|info| info.is_backlog_new || info.backlog_after.is_none());
         let last_scrape = announced.iter().filter_map(|info| info.last_scrape).max();
         let last_end = announced.iter().filter_map(|info| info.last_end).max();
         let interval = announced.iter().map(|info| info.interval).filter(|interval| *interval > 0).min();
@@ -139,7 +141,11 @@ impl Ledger {
         let now = unix_millis(now);
         let mut announced: BTreeMap<&str, Vec<&SenderInfo>> = BTreeMap::new();
         let all = self.present.values().flat_map(|(record, info)| self.unreplicated(record, &info.senders));
-        for info in Vec::from_iter(all).into_iter().filter(|_| !self.expect_for.is_zero()) {
+        let (late, current): (Vec<_>, Vec<_>) = all.partition(|info| !info.late_backlogs.is_empty());
+        self.late_backlogs = late.into_iter().cloned().collect();
+        self.late_backlogs.sort_by(|a, b| a.name.cmp(&b.name));
+        self.late_backlogs.dedup();
+        for info in current.into_iter().filter(|_| !self.expect_for.is_zero()) {
             announced.entry(&info.name).or_default().push(info);
             let is_recent = info.last_scrape.is_some_and(|last| now.saturating_sub(last) < EXPECTED_FOR);
             if (info.is_steady && is_recent || info.backlog_after.is_some()) && !self.senders.contains_key(&info.name) {
@@ -176,6 +182,22 @@ impl Ledger {
     pub(crate) fn delayed_senders(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Vec<Missing> {
         let now = unix_millis(now);
         self.senders_with(criteria, now, |sender| sender.delayed(now))
+    }
+
+    /// Describes the backlogs that results of rules may lack, if a request can select such results.
+    pub(crate) fn late_backlogs(&self, criteria: &EndpointCriteria<'_>) -> Vec<Notice> {
+        let mut found: BTreeMap<&str, TimeRange> = BTreeMap::new();
+        for sender in &self.late_backlogs {
+            if sender.other_labels.iter().chain([&sender.labels]).any(|labels| criteria.may_match(labels)) {
+                for times in sender.late_backlogs.iter().filter(|times| times.overlaps(criteria.range)) {
+                    found.entry(&sender.name).and_modify(|all| *all = all.union(*times)).or_insert(*times);
+                }
+            }
+        }
+        if found.is_empty() || !self.may_select_results(criteria) {
+            return Vec::new();
+        }
+        found.into_iter().take(MAX_NOTICES).map(|(name, times)| notice::late_backlog(name, times)).collect()
     }
 
     /// Describes the senders for which `progress` returns the time up to which they have delivered, and a reason.
@@ -275,6 +297,33 @@ mod tests {
         sibling.learn(&ledger.share(true, at(600)), at(600));
         assert!(is_missing(&mut sibling, 601, None));
         assert!(!is_missing(&mut ledger, 100 + 36 * 60, None));
+    }
+
+    #[test]
+    fn a_late_backlog_is_reported_for_the_results_of_rules_at_its_times() {
+        let sender = SenderInfo {
+            name: "west".to_owned(),
+            labels: Labels::from_pairs([("cluster", "west")]),
+            late_backlogs: vec![TimeRange::new(10 * MINUTE, 20 * MINUTE)],
+            ..SenderInfo::default()
+        };
+        let info = EndpointInfo { component: "receive".to_owned(), senders: vec![sender], ..EndpointInfo::default() };
+        let members = vec![Member::up("r:1", Arc::new(info))];
+        let mut ledger = ledger(1_000_000);
+        ledger.observe(&[Name { name: "r:1".to_owned(), members, ..Name::default() }], at(1_000_000));
+        for (metric, cluster, since, is_reported) in [
+            ("job:up:sum", "west", 15, true),
+            ("ALERTS", "west", 15, true),
+            ("up", "west", 15, false),
+            ("job:up:sum", "east", 15, false),
+            ("job:up:sum", "west", 21, false),
+        ] {
+            let matchers = [Matcher::equal(METRIC_NAME, metric), Matcher::equal("cluster", cluster)];
+            let range = TimeRange::new(since * MINUTE, 30 * MINUTE);
+            let found = ledger.late_backlogs(&EndpointCriteria { matchers: &matchers, range, ..EndpointCriteria::ALL });
+            assert_eq!(found.iter().any(Notice::is_hint), is_reported, "{metric} {cluster} {since}");
+        }
+        assert!(ledger.late_senders(&EndpointCriteria::ALL, at(1_000_000)).is_empty());
     }
 
     #[test]

@@ -26,7 +26,7 @@ impl Attached {
             let chunks =
                 AggrChunk::pack(&samples).map_err(|error| StoreError::new(ErrorKind::Invalid, error.to_string()))?;
             // With this name, they form one sequence with the stored samples of their replica.
-            let source = Source { replica: labels.only(is_replica), resolution: 0, endpoint: JOURNAL.to_owned() };
+            let source = Source { replica: labels.only(is_replica), endpoint: JOURNAL.to_owned(), ..Source::default() };
             let source = Some(Arc::new(source));
             let chunks = chunks.into_iter().map(|chunk| AggrChunk { source: source.clone(), ..chunk });
             found.entry(labels.without(is_replica)).or_default().extend(chunks);

@@ -4,7 +4,6 @@
 
 use crate::ledger::is_of_receiver;
 use farview_model::{Labels, MatchOp, Matcher, OpenDeletion, Samples, TimeRange};
-use farview_series::combine::turns::{TENANT_LABEL, unite_turns};
 use farview_series::{AggrChunk, ChunkSeries, Source};
 use farview_storeapi::{EndpointInfo, Role, SelectRequest};
 use std::collections::BTreeSet;
@@ -38,6 +37,12 @@ impl Subrequest {
 /// Reports whether an endpoint is a receiver, or a store with the blocks of one.
 pub(crate) fn has_pushed_series(info: &EndpointInfo) -> bool {
     info.role() == Role::Receive || info.role() == Role::Store && info.label_sets.iter().any(is_of_receiver)
+}
+
+/// Reports whether an endpoint of Thanos has pushed series with one of these replica labels among its external labels.
+pub(crate) fn has_pod_label(info: &EndpointInfo, replica_labels: &[String]) -> bool {
+    let has_one = |labels: &Labels| replica_labels.iter().any(|name| labels.get(name).is_some());
+    info.version.is_empty() && has_pushed_series(info) && info.label_sets.iter().any(has_one)
 }
 
 /// Splits a request to an endpoint into one part for each replica. Together, the parts have all series.
@@ -94,6 +99,8 @@ pub(crate) struct SourceTagger<'a> {
     part: &'a Subrequest,
     /// Replica labels that the series still have, because the endpoint cannot remove them.
     remaining_labels: &'a [String],
+    /// See [`Source::has_pod_label`].
+    pub(crate) has_pod_label: bool,
     known: Vec<Arc<Source>>,
     /// The last series, and the end of its raw chunks in ms. It is set only if overlapping chunks are different replicas.
     previous: Option<(Labels, i64)>,
@@ -101,7 +108,7 @@ pub(crate) struct SourceTagger<'a> {
 
 impl<'a> SourceTagger<'a> {
     pub(crate) fn new(endpoint: &'a str, part: &'a Subrequest, remaining_labels: &'a [String]) -> Self {
-        Self { endpoint, part, remaining_labels, known: Vec::new(), previous: None }
+        Self { endpoint, part, remaining_labels, has_pod_label: false, known: Vec::new(), previous: None }
     }
 
     /// Leaves the origin of overlapping chunks unknown, so that their scrape times tell the replicas apart. As one source, all would count.
@@ -151,8 +158,9 @@ impl<'a> SourceTagger<'a> {
                         match self.known.iter().find(same) {
                             Some(known) => Arc::clone(known),
                             None => {
-                                let (replica, endpoint) = (replica.clone(), self.endpoint.to_owned());
-                                self.intern(Source { replica, resolution, endpoint })
+                                let endpoint = self.endpoint.to_owned();
+                                let has_pod_label = self.has_pod_label;
+                                self.intern(Source { replica: replica.clone(), resolution, endpoint, has_pod_label })
                             }
                         }
                     }
@@ -177,7 +185,7 @@ impl<'a> SourceTagger<'a> {
 ///
 /// A receiver can have late samples between those of a block. As different sources, one of the two would only fill the gaps of the other. And the
 /// gaps of a replica would depend on which of its chunks a sidecar and a store have sent.
-pub(crate) fn join_copies(ChunkSeries { labels, chunks }: &mut ChunkSeries) {
+pub(crate) fn join_copies(ChunkSeries { chunks, .. }: &mut ChunkSeries) {
     let mut sources: Vec<Arc<Source>> = Vec::new();
     let may_join = |source: &&Arc<Source>| source.resolution == 0 && !OpenDeletion::is_exempt_source(&source.endpoint);
     for source in chunks.iter().filter_map(|chunk| chunk.source.as_ref()).filter(may_join) {
@@ -185,9 +193,9 @@ pub(crate) fn join_copies(ChunkSeries { labels, chunks }: &mut ChunkSeries) {
             sources.push(Arc::clone(source));
         }
     }
-    let is_mixed = sources.iter().any(|source| source.replica.len() != sources[0].replica.len());
     let is_pushed = |source: &Source| source.endpoint.starts_with(JOURNAL);
-    sources.sort_by(|a, b| is_pushed(a).cmp(&is_pushed(b)).then_with(|| b.cmp(a)));
+    let key = |source: &Source| (is_pushed(source), source.has_pod_label);
+    sources.sort_by(|a, b| key(a).cmp(&key(b)).then_with(|| b.cmp(a)));
     while let Some(own) = sources.pop() {
         sources.retain(|other| {
             let is_copy = other.replica == own.replica && (is_pushed(&own) || are_copies(chunks, [&own, other]));
@@ -197,9 +205,6 @@ pub(crate) fn join_copies(ChunkSeries { labels, chunks }: &mut ChunkSeries) {
             }
             !is_copy
         });
-    }
-    if is_mixed && labels.get(TENANT_LABEL).is_some() {
-        unite_turns(chunks, |source| source.replica.clone());
     }
 }
 
@@ -302,10 +307,6 @@ mod tests {
 
     /// Returns the combined times of sources, each with its endpoint, its replica and the times of its chunks.
     fn combined(sources: &[(&str, &str, &[&[i64]])], range: TimeRange) -> Vec<i64> {
-        combined_with(&Labels::empty(), sources, range)
-    }
-
-    fn combined_with(labels: &Labels, sources: &[(&str, &str, &[&[i64]])], range: TimeRange) -> Vec<i64> {
         let mut merge = Merge::new(sources.len());
         for (input, (endpoint, replica, chunks)) in sources.iter().enumerate() {
             let samples = |times: &[i64]| Samples {
@@ -314,9 +315,10 @@ mod tests {
                 ..Samples::default()
             };
             let chunks = chunks.iter().flat_map(|times| AggrChunk::pack(&samples(times)).unwrap()).collect();
-            let mut series = vec![ChunkSeries { labels: labels.clone(), chunks }];
+            let mut series = vec![ChunkSeries { labels: Labels::empty(), chunks }];
             let part = Subrequest { matchers: Vec::new(), replica: Some(Labels::from_pairs([("replica", replica)])) };
-            SourceTagger::new(endpoint, &part, &[]).tag(&mut series);
+            let has_pod_label = *endpoint == "thanos receiver";
+            SourceTagger { has_pod_label, ..SourceTagger::new(endpoint, &part, &[]) }.tag(&mut series);
             merge.feed(input, series).unwrap();
             merge.finish(input);
         }
@@ -329,16 +331,15 @@ mod tests {
     #[test]
     fn receivers_that_take_turns_are_united_but_servers_are_not() {
         let [even, odd] = [0, 30_000].map(|phase| Vec::from_iter((0..30).map(|n| n * 60_000 + phase)));
-        for (label, replica, is_united) in
-            [(TENANT_LABEL, "r-0", true), (TENANT_LABEL, "b", false), ("cluster", "r-0", false)]
+        for (endpoint, replica, is_united) in
+            [("thanos receiver", "r-0", true), ("thanos receiver", "host-a", true), ("sidecar", "r-0", false)]
         {
-            let labels = Labels::from_pairs([(label, "a")]);
-            let times = combined_with(&labels, &[("1", replica, &[&even]), ("2", "", &[&odd])], TimeRange::ALL);
-            assert_eq!(times.len() == 60, is_united, "{label} {replica}");
+            let times = combined(&[(endpoint, replica, &[&even]), ("2", "", &[&odd])], TimeRange::ALL);
+            assert_eq!(times.len() == 60, is_united, "{endpoint} {replica}");
         }
         let merged = Vec::from_iter((-30..0).map(|n| n * 60_000));
         let pair: [(_, _, &[&[i64]]); 3] = [("1", "", &[&merged]), ("1", "r-0", &[&even]), ("1", "r-1", &[&odd])];
-        assert_eq!(combined_with(&Labels::from_pairs([(TENANT_LABEL, "a")]), &pair, TimeRange::new(0, even[29])), even);
+        assert_eq!(combined(&pair, TimeRange::new(0, even[29])), even);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Queries one endpoint, or its replicas, and forwards the frames to the merge.
 
-use super::sources::{SourceTagger, Subrequest, has_pushed_series};
+use super::sources::{SourceTagger, Subrequest, has_pod_label, has_pushed_series};
 use super::{Fanout, Message, StreamError, cancelled, size_bytes};
 use crate::call::{Attempt, Kind, Target};
 use crate::endpoints::{Endpoint, Hidden, unserved};
@@ -112,6 +112,9 @@ impl EndpointTask {
         let remaining_labels = if strip_locally { &self.request.without_replica_labels[..] } else { &[] };
         let name = self.source_name();
         let mut tagger = SourceTagger::new(&name, &self.part, remaining_labels);
+        let live = call.endpoint.live.as_ref();
+        tagger.has_pod_label =
+            live.is_some_and(|live| has_pod_label(&live.identity, &self.request.without_replica_labels));
         if !strip_locally && self.part.may_have_several_replicas(&self.request) {
             tagger.expect_several_replicas();
         }

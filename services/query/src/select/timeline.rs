@@ -35,6 +35,10 @@ impl Fanout {
             if !matching.stale.is_empty() || matching.lost_label.is_some() || matching.without_labels().len() > 1 {
                 return Err("the answer has a warning about the endpoints");
             }
+            // The stored results of rules do not change, so earlier answers would stay without the info.
+            if !matching.late_backlogs.is_empty() && !request.labels_only {
+                return Err("results of rules may lack a late backlog");
+            }
             endpoints.extend(matching.chosen.into_iter().map(|endpoint| (endpoint.address.clone(), endpoint)));
         }
         Ok(self.timeline_of(run, endpoints.into_values().collect(), request).await)

@@ -5,21 +5,24 @@
 //!
 //! For example, `up` has arrived until 12:00 and from 12:30 on. A second later, it has arrived until 12:01. The sender has a backlog.
 //!
-//! The invariant: a gap counts as a backlog only if it has shrunk within [`DROPPED_AFTER`].
+//! The invariant: a gap counts as a backlog only for [`BACKLOG_WITHIN`], or if it has shrunk within [`DROPPED_AFTER`].
 
+use super::late::Missed;
 use super::scrapes::{MAX_JOBS, interval_of};
 use super::targets::Target;
-use super::times::{DROPPED_AFTER, MIN_PAUSE};
-use farview_head::record::SeriesId;
-use farview_model::{Labels, TimeRange};
+use super::times::{BACKLOG_WITHIN, DROPPED_AFTER, MIN_PAUSE};
+use farview_model::TimeRange;
 use std::collections::BTreeMap;
 
+/// Maximum number of jobs whose gaps are watched after an outage. The jobs of a sender usually have the same ones.
+const WATCHED_JOBS: usize = 3;
+
 /// Scrapes of a job that no replica has delivered.
-pub(super) struct Gap {
+struct Gap {
     /// The times of the scrapes around them.
-    pub(super) around: TimeRange,
-    /// The series that lack them, with their external labels.
-    pub(super) series: Vec<(Labels, SeriesId)>,
+    around: TimeRange,
+    /// A target that lacks them.
+    instance: String,
     /// The last time at which it has shrunk, in ms.
     shrunk: Option<i64>,
 }
@@ -61,8 +64,7 @@ impl Gaps {
                     let is_smaller = gap.around != around && gap.around.union(around) == gap.around;
                     if is_smaller { Some(now) } else { gap.shrunk }
                 });
-            let series = replicas.iter().map(|target| (target.stream.external().clone(), target.series.id())).collect();
-            Gap { around, series, shrunk }
+            Gap { around, instance: replicas[0].instance().to_owned(), shrunk }
         };
         let of_job = |(job, replicas): (&str, Vec<&Target<'_>>)| {
             (
@@ -73,8 +75,24 @@ impl Gaps {
         self.0 = jobs.into_iter().map(of_job).collect();
     }
 
-    pub(super) fn into_all(self) -> impl Iterator<Item = Gap> {
-        self.0.into_values().flatten()
+    /// Returns the gaps of some jobs that end after a time, in ms.
+    pub(super) fn missed(&self, since: i64) -> Vec<Missed> {
+        let of_job = |(job, gaps): (&String, &Vec<Gap>)| {
+            let missed = gaps.iter().filter(|gap| gap.around.maxt > since).map(|gap| Missed {
+                around: (gap.around.mint, gap.around.maxt),
+                job: job.clone(),
+                instance: gap.instance.clone(),
+                arrived: 0,
+            });
+            Vec::from_iter(missed)
+        };
+        self.0.iter().map(of_job).filter(|all| !all.is_empty()).take(WATCHED_JOBS).flatten().collect()
+    }
+
+    /// Returns the start of the gaps that end after a time, and whose backlog may still begin. Times are in ms.
+    pub(super) fn awaited_after(&self, time: i64, now: i64) -> Option<i64> {
+        let recent = self.0.values().flatten().filter(|gap| now - gap.around.maxt < BACKLOG_WITHIN);
+        recent.filter(|gap| gap.around.maxt > time).map(|gap| gap.around.mint).min()
     }
 
     /// Returns the time up to which the backlog has arrived, if one is arriving. Times are in ms.

@@ -1,87 +1,233 @@
-//! Reports a backlog that arrives after its sender has counted as caught up.
+//! Finds a backlog that arrives after its sender has counted as caught up.
 //!
 //! A sender that keeps its backlog for later looks like one that has lost it. Rules cannot wait for ever, so they evaluate these times without
 //! the sender. Stored results cannot be replaced, but answers can say that they are incomplete.
 //!
-//! For example, `up` has a gap from 12:00 to 12:30, and rules fill their series at 12:31. The samples of 12:10 arrive at 12:40.
+//! For example, `up` has a gap from 12:00 to 12:30, and rules fill their series at 12:31. The samples of 12:10 arrive at 12:40. The results
+//! from 12:00 to 12:40 may lack them.
 //!
-//! The invariant: a gap that an outage has left is watched for as long as its samples would stay in memory.
+//! The members keep their findings in one object of the bucket. Each adds its own ones to it, until the object has them all.
+//!
+//! The invariant: the times of a late backlog are never forgotten. Beyond a limit, they are joined with those of the next one.
 
-use super::gaps::{Gap, Gaps};
-use super::targets::samples_of;
-use farview_head::Head;
-use farview_model::{ExternalLabels, TimeRange};
-use farview_storeapi::{Notice, SelectRequest, SenderInfo, notice};
+use super::targets::Target;
+use farview_journal::LATE_BACKLOGS;
+use farview_model::{Labels, TimeRange};
+use farview_objstore::{Bucket, BucketError};
+use farview_storeapi::{SenderInfo, notice};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Time for which a gap is watched, and for which a late backlog is reported, in ms.
-const KEPT_FOR: i64 = 3 * 3_600_000;
-/// Time in which the requests of a sender may overtake each other without a report, in ms.
-const USUAL_DELAY: i64 = 10_000;
-/// Maximum number of outages that are watched.
-const MAX_OUTAGES: usize = 1_000;
+/// Time for which a gap is watched, in ms. By default, receivers refuse older samples.
+const WATCHED_FOR: i64 = 7 * 24 * 3_600_000;
+/// Time for which the doctor is told of a late backlog, in ms.
+const REPORTED_FOR: i64 = 3 * 3_600_000;
+/// Maximum number of senders with watched gaps.
+const MAX_SENDERS: usize = 1_000;
+/// Maximum number of gaps, and of late backlogs, of a sender.
+const MAX_TIMES: usize = 64;
+/// Maximum size of the object, in bytes.
+const MAX_BYTES: u64 = 64 << 20;
 
-/// An outage that has ended with gaps.
-struct Ended {
-    sender: SenderInfo,
-    gaps: Vec<Gap>,
-    /// The time of its end, or of the arrival of its backlog, in ms.
-    since: i64,
-    /// The times of the gaps that have got samples.
-    filled: Option<TimeRange>,
+/// Scrapes of a target that no replica has delivered.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Missed {
+    /// The times of the scrapes around them, in ms.
+    pub(super) around: (i64, i64),
+    pub(super) job: String,
+    pub(super) instance: String,
+    /// The number of those that have arrived since.
+    pub(super) arrived: usize,
 }
 
-impl Ended {
-    fn notice(&self) -> Option<Notice> {
-        Some(notice::late_backlog(&self.sender.name, self.filled?))
+impl Missed {
+    fn count_arrived<'a>(&self, targets: impl Iterator<Item = &'a Target<'a>>) -> usize {
+        let inside = TimeRange::new(self.around.0 + 1, self.around.1 - 1);
+        let own = targets.filter(|target| target.instance() == self.instance && target.job() == self.job);
+        own.map(|target| target.times(inside).len()).max().unwrap_or(0)
     }
 }
 
-fn has_samples(head: &Head, gap: &Gap) -> bool {
-    let inside = TimeRange::new(gap.around.mint + 1, gap.around.maxt - 1);
-    let mut streams = gap.series.iter().filter_map(|(external, id)| Some((head.stream(external)?, id)));
-    streams.any(|(stream, id)| !samples_of(&stream, id, inside).timestamps.is_empty())
+/// The findings about one sender.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Sender {
+    labels: BTreeMap<String, String>,
+    /// See [`SenderInfo::other_labels`].
+    other_labels: BTreeSet<BTreeMap<String, String>>,
+    gaps: Vec<Missed>,
+    /// For each late backlog, the time of the scrape before it and the time of its arrival, in ms.
+    late: Vec<(i64, i64)>,
 }
 
-/// The outages that have ended with gaps.
+impl Sender {
+    /// Sorts the findings, joins equal ones, and applies the limits.
+    fn normalize(&mut self, now: i64) {
+        self.gaps.retain(|gap| now - gap.around.1 < WATCHED_FOR);
+        self.gaps.sort_by(|a, b| b.cmp(a));
+        self.gaps.dedup_by(|a, b| a.around == b.around && a.job == b.job && a.instance == b.instance);
+        self.gaps.truncate(MAX_TIMES);
+        self.late.sort_unstable();
+        self.late.dedup_by(|next, kept| {
+            let overlaps = next.0 <= kept.1;
+            if overlaps {
+                kept.1 = kept.1.max(next.1);
+            }
+            overlaps
+        });
+        while self.late.len() > MAX_TIMES {
+            self.late[0].1 = self.late.remove(1).1;
+        }
+    }
+
+    fn times(&self) -> impl Iterator<Item = TimeRange> {
+        self.late.iter().map(|(from, until)| TimeRange::new(*from, *until))
+    }
+}
+
+/// The senders by their names.
+type Senders = BTreeMap<String, Sender>;
+
+fn add(all: &mut Senders, others: Senders, now: i64) {
+    for (name, other) in others {
+        let own = all.entry(name).or_default();
+        own.labels = other.labels;
+        own.other_labels.extend(other.other_labels);
+        own.gaps.extend(other.gaps);
+        own.late.extend(other.late);
+    }
+    all.retain(|_, sender| {
+        sender.normalize(now);
+        !sender.gaps.is_empty() || !sender.late.is_empty()
+    });
+}
+
+fn to_map(labels: &Labels) -> BTreeMap<String, String> {
+    labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
 #[derive(Default)]
-pub(super) struct LateBacklogs(Vec<Ended>);
+struct State {
+    senders: Senders,
+    /// Whether the bucket is known to have all of them.
+    is_stored: bool,
+}
+
+/// The gaps that outages have left, and those that have got samples afterwards.
+#[derive(Default)]
+pub(crate) struct LateBacklogs(Mutex<State>);
 
 impl LateBacklogs {
-    /// Watches the gaps of an outage that has ended at a time, in ms.
-    pub(super) fn watch(&mut self, sender: &SenderInfo, gaps: Gaps, now: i64) {
-        let gaps = Vec::from_iter(gaps.into_all());
-        if !gaps.is_empty() {
-            if self.0.len() >= MAX_OUTAGES {
-                self.0.remove(self.0.iter().position(|ended| ended.filled.is_none()).unwrap_or(0));
-            }
-            self.0.push(Ended { sender: sender.clone(), gaps, since: now, filled: None });
+    /// Watches the gaps of an outage that has ended at a time, in ms. `targets` are those of the sender.
+    pub(super) fn watch(&self, sender: &SenderInfo, mut gaps: Vec<Missed>, targets: &[Target<'_>], now: i64) {
+        if gaps.is_empty() {
+            return;
         }
+        gaps.iter_mut().for_each(|gap| gap.arrived = gap.count_arrived(targets.iter()));
+        let labels = to_map(&sender.labels);
+        let other_labels = sender.other_labels.iter().map(to_map).collect();
+        let mut state = self.0.lock();
+        let others = state.senders.iter().filter(|(name, other)| **name != sender.name && !other.gaps.is_empty());
+        if others.count() >= MAX_SENDERS {
+            tracing::warn!(
+                sender = sender.name,
+                "over {MAX_SENDERS} senders have gaps, so a late backlog is not noticed"
+            );
+            return;
+        }
+        let new = Sender { labels, other_labels, gaps, late: Vec::new() };
+        add(&mut state.senders, Senders::from([(sender.name.clone(), new)]), now);
+        state.is_stored = false;
     }
 
-    /// Looks for samples in the gaps.
-    pub(super) fn update(&mut self, head: &Head, now: i64) {
-        self.0.retain(|ended| now - ended.since < KEPT_FOR);
-        for ended in &mut self.0 {
-            let filled = ended.gaps.extract_if(.., |gap| has_samples(head, gap));
-            let times = filled.map(|gap| gap.around).reduce(TimeRange::union);
-            let Some(times) = times.filter(|_| ended.filled.is_some() || now - ended.since > USUAL_DELAY) else {
-                continue;
-            };
-            let earlier = ended.filled.replace(ended.filled.map_or(times, |earlier| earlier.union(times)));
-            ended.since = now;
-            if let Some(notice) = ended.notice().filter(|_| earlier.is_none()) {
-                tracing::warn!("{}", notice.text);
+    /// Looks for new samples in the gaps of a sender, which has these targets.
+    pub(super) fn update(&self, name: &str, targets: &[Target<'_>], now: i64) {
+        let State { senders, is_stored } = &mut *self.0.lock();
+        let Some(sender) = senders.get_mut(name) else { return };
+        let instances = BTreeSet::from_iter(sender.gaps.iter().map(|gap| gap.instance.as_str()));
+        let watched = Vec::from_iter(targets.iter().filter(|target| instances.contains(target.instance())));
+        for gap in &mut sender.gaps {
+            let arrived = gap.count_arrived(watched.iter().copied());
+            if arrived > gap.arrived {
+                let times = TimeRange::new(gap.around.0, now);
+                if sender.late.iter().all(|(_, until)| *until < gap.around.1) {
+                    tracing::warn!("{}", notice::late_backlog(name, times).text);
+                }
+                gap.arrived = arrived;
+                sender.late.push((times.mint, times.maxt));
+                *is_stored = false;
             }
         }
+        sender.normalize(now);
     }
 
-    /// Describes the late backlogs: all of them, or those on which the answer to a request may depend.
-    pub(super) fn notices(&self, request: Option<&SelectRequest>) -> Vec<Notice> {
-        let matters = |ended: &&Ended| {
-            let Some(times) = ended.filled else { return false };
-            let labels = ExternalLabels::new(ended.sender.labels.clone());
-            request.is_none_or(|request| request.range.overlaps(times) && labels.strip(&request.matchers).is_some())
+    /// Returns the senders with late backlogs, for query services.
+    pub(crate) fn announced(&self) -> Vec<SenderInfo> {
+        let describe = |(name, sender): (&String, &Sender)| SenderInfo {
+            name: name.clone(),
+            labels: Labels::from_pairs(&sender.labels),
+            other_labels: sender.other_labels.iter().map(Labels::from_pairs).collect(),
+            late_backlogs: sender.times().collect(),
+            ..SenderInfo::default()
         };
-        self.0.iter().rev().filter(matters).filter_map(Ended::notice).take(3).collect()
+        self.0.lock().senders.iter().filter(|(_, sender)| !sender.late.is_empty()).map(describe).collect()
+    }
+
+    /// Describes the late backlogs of the last hours, for the doctor. `now` is in ms.
+    pub(crate) fn problems(&self, now: i64) -> Vec<String> {
+        let describe = |(name, sender): (&String, &Sender)| {
+            let times = sender.times().last().filter(|times| now - times.maxt < REPORTED_FOR)?;
+            Some(notice::late_backlog(name, times).text)
+        };
+        self.0.lock().senders.iter().filter_map(describe).take(3).collect()
+    }
+
+    /// Returns whether the bucket is known to have all findings.
+    pub(crate) fn is_stored(&self) -> bool {
+        self.0.lock().is_stored
+    }
+
+    /// Reads the findings of all members from the folder of the journal, and adds those of this one. Another member may overwrite them at the
+    /// same moment, so they count as stored only after the next call.
+    pub(crate) async fn sync(&self, folder: &Bucket, now: i64) -> Result<(), BucketError> {
+        self.0.lock().is_stored = false;
+        let read = match folder.get(LATE_BACKLOGS, MAX_BYTES).await {
+            Err(error) if error.is_not_found() => Senders::new(),
+            content => serde_json::from_slice(&content?).unwrap_or_else(|error| {
+                tracing::error!(%error, "{LATE_BACKLOGS} of the journal is damaged, so earlier late backlogs are not reported");
+                Senders::new()
+            }),
+        };
+        let mut stored = Senders::new();
+        add(&mut stored, read, now);
+        let content = {
+            let mut state = self.0.lock();
+            add(&mut state.senders, stored.clone(), now);
+            state.is_stored = state.senders == stored;
+            if state.is_stored {
+                return Ok(());
+            }
+            serde_json::to_vec(&state.senders).unwrap_or_default()
+        };
+        folder.put(LATE_BACKLOGS, content.into()).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_late_backlogs_are_joined_and_a_second_copy_changes_nothing() {
+        let late = Vec::from_iter((0..200).map(|number| (number * 10, number * 10 + 5)));
+        let found = Senders::from([("west".to_owned(), Sender { late: late.clone(), ..Sender::default() })]);
+        let mut all = Senders::new();
+        add(&mut all, found.clone(), i64::MAX);
+        let once = all.clone();
+        add(&mut all, found, i64::MAX);
+        assert_eq!(all, once);
+        assert_eq!(all["west"].late.len(), MAX_TIMES);
+        assert!(late.iter().all(|(from, _)| all["west"].times().any(|times| times.contains(*from))));
     }
 }

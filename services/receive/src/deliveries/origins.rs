@@ -5,7 +5,7 @@
 use super::outage::LastSamples;
 use super::scrapes::was_due;
 use super::targets::{Key, Target, Targets};
-use super::times::{MAX_INTERVAL, QUEUE_SPREAD};
+use super::times::QUEUE_SPREAD;
 use farview_model::{Labels, Matcher, Slots, TimeRange};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,11 +31,12 @@ impl<'a> Origins<'a> {
         Self { senders, late, steady, running_jobs: BTreeMap::new() }
     }
 
-    /// Returns whether the series of a job and instance that name the sender `named` may be from `silent`, which has stopped at these times.
+    /// Returns whether the series of a job and instance that name the sender `named` may be from `silent`, whose outage `began` at
+    /// one time, and whose series have `stopped` at others.
     pub(super) fn may_be_from(
         &mut self,
         silent: &Labels,
-        stopped: TimeRange,
+        (began, stopped): (i64, TimeRange),
         named: &Labels,
         name: [&str; 2],
         last: &LastSamples,
@@ -60,7 +61,6 @@ impl<'a> Origins<'a> {
             // A steady sender that has stopped as a whole is judged by itself.
             let goes_on = || theirs.values().flatten().any(is_running);
             // Nobody expects the others. A batch job has ended at another time, or has a name that the silent sender uses itself.
-            let began = stopped.mint + MAX_INTERVAL;
             let is_young_target = || {
                 own.is_none()
                     && !self.steady.contains(named)

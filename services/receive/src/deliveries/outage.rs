@@ -5,15 +5,16 @@
 //! have stopped together with `up`, without a stale marker. They are searched only during an outage.
 
 use super::gaps::Gaps;
+use super::late::Missed;
 use super::targets::Target;
 use super::times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE};
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::SenderInfo;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Delay beyond the scrape interval from which a sender is followed, in ms. Query services report it only after [`MIN_PAUSE`].
+/// Delay beyond the scrape interval from which a sender is late, in ms. Query services report it only after [`MIN_PAUSE`].
 const LATE_AFTER: i64 = 45_000;
-/// The same for a sender that is usually on time, and for a receiver that has just started. Prometheus sends a batch after 5 seconds.
+/// Delay beyond the scrape interval from which it counts as brief, or as caused by the start of a receiver. Prometheus sends a batch after 5 seconds.
 const DELAYED_AFTER: i64 = 7_000;
 /// Maximum number of other label sets of a sender.
 const MAX_OTHERS: usize = 16;
@@ -46,17 +47,10 @@ pub(super) struct Outage {
 
 impl Outage {
     /// Returns the outage of a steady sender that is late. `early` is its oldest sample that has arrived while this member started.
-    /// A sender that is `on_time` has had no brief delay lately.
-    pub(super) fn of(
-        info: &SenderInfo,
-        has_started: bool,
-        early: Option<i64>,
-        on_time: bool,
-        now: i64,
-    ) -> Option<Self> {
+    pub(super) fn of(info: &SenderInfo, has_started: bool, early: Option<i64>, now: i64) -> Option<Self> {
         let began = info.last_scrape.filter(|_| info.is_steady)?.min(early.unwrap_or(i64::MAX));
         let is_after_start = has_started && now - began <= info.interval + MIN_PAUSE;
-        let is_brief = on_time && now - began <= info.interval + LATE_AFTER;
+        let is_brief = now - began <= info.interval + LATE_AFTER;
         let late_after = if is_after_start || is_brief { DELAYED_AFTER } else { LATE_AFTER };
         let outage = Self {
             began,
@@ -87,6 +81,11 @@ impl Outage {
     pub(super) fn needs_search(&self, info: &SenderInfo, is_due: bool, now: i64) -> bool {
         let is_changing = info.last_scrape != Some(self.began) || now - self.began < 2 * MAX_INTERVAL;
         is_due && is_changing || !self.is_late(info, now) && !self.is_brief()
+    }
+
+    /// Returns the time of the last scrape before it.
+    pub(super) fn began(&self) -> i64 {
+        self.began
     }
 
     /// Returns the times of the last samples that a search has to find.
@@ -149,8 +148,8 @@ impl Outage {
     }
 
     /// Returns the gaps that it has left.
-    pub(super) fn into_gaps(self) -> Gaps {
-        self.gaps
+    pub(super) fn missed(&self) -> Vec<Missed> {
+        self.gaps.missed(self.began)
     }
 
     /// Adds the findings to the announcement of the sender. Returns whether the outage goes on.
@@ -174,6 +173,10 @@ impl Outage {
         };
         let backlog = self.outstanding.keys().next().copied().filter(|_| has_backlog);
         info.backlog_after = backlog.into_iter().chain(self.gaps.backlog_after(now)).chain(info.backlog_after).min();
+        if info.backlog_after.is_none() {
+            info.backlog_after = self.gaps.awaited_after(self.began, now);
+            info.is_backlog_new = info.backlog_after.is_some();
+        }
         info.other_labels = self.other_labels.iter().cloned().collect();
         if info.last_scrape == Some(self.began) {
             self.active = now;

@@ -1,15 +1,13 @@
 //! Describes the progress of a sender by the scrapes of its targets.
 
 use super::targets::Target;
-use super::times::{MAX_INTERVAL, MAX_SKEW, MIN_PAUSE, QUEUE_SPREAD};
+use super::times::{BACKLOG_WITHIN, MAX_INTERVAL, MAX_SKEW, MIN_PAUSE, QUEUE_SPREAD};
 use farview_model::{Labels, METRIC_NAME, Matcher, Slots, TimeRange};
 use farview_storeapi::SenderInfo;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Time for which a steady sender has sent `up`, in ms.
 const STEADY_AFTER: i64 = 15 * 60_000;
-/// Time after a pause in which its samples may still arrive, in ms.
-const BACKLOG_WITHIN: i64 = 60_000;
 /// Time after which a metric that all targets lack counts as dropped by relabelling, in ms.
 const RELABELLED_AFTER: i64 = 15 * 60_000;
 /// Maximum number of jobs of a sender whose intervals are compared.

@@ -4,6 +4,8 @@
 pub(super) const MAX_INTERVAL: i64 = 5 * 60_000;
 /// A delay of a scrape by more than this time is a pause.
 pub(super) const MIN_PAUSE: i64 = 60_000;
+/// Time after a gap in which its samples may still arrive.
+pub(super) const BACKLOG_WITHIN: i64 = 60_000;
 /// Time without progress after which a sender has dropped its outstanding samples.
 pub(super) const DROPPED_AFTER: i64 = 120_000;
 /// Maximum time by which one queue of a healthy sender is behind the others. Prometheus sends a batch after 5 seconds.

@@ -248,6 +248,7 @@ async fn read_batches(
     );
     let source_name = request.source_name(block);
     let mut relabel = relabel?.with_resolution(block.resolution).with_source_name(&source_name);
+    relabel = relabel.of_thanos_receiver(block.is_of_thanos_receiver);
     let is_replica = |name: &str| select.without_replica_labels.iter().any(|label| label == name);
     if block.has_merged_replicas() && source_name.is_empty() && block.external.labels().only(is_replica).is_empty() {
         relabel = relabel.of_several_replicas();

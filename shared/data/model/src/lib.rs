@@ -63,6 +63,8 @@ pub use warnings::Warnings;
 
 /// The label that contains the metric name of a series.
 pub const METRIC_NAME: &str = "__name__";
+/// The label to which receivers write the tenant by default.
+pub const TENANT_LABEL: &str = "tenant_id";
 
 /// The version of the rules by which queries are evaluated. Increase it when a query gets another result for the same samples. Results of
 /// leaves and cached parts are used only if they have the same version.

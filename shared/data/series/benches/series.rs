@@ -34,7 +34,7 @@ fn chunks(seed: i64, replica: &str, phase: i64, missed: i64) -> Vec<AggrChunk> {
     let value = |i: i64| (i * (seed % 50) + (i * 7_919 + seed) % 11) as f64;
     let (times, values): (Vec<i64>, Vec<f64>) = scrapes.map(|i| (i * 15_000 + phase, value(i))).unzip();
     let replica = Labels::from_pairs([("replica", replica)]);
-    let source = Arc::new(Source { replica, resolution: 0, endpoint: String::new() });
+    let source = Arc::new(Source { replica, ..Source::default() });
     let chunk = |(times, values): (&[i64], &[f64])| AggrChunk {
         mint: times[0],
         maxt: times[times.len() - 1],

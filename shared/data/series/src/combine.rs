@@ -21,7 +21,6 @@ mod schedule;
 mod shares;
 mod steps;
 mod stored;
-pub mod turns;
 mod unknown;
 pub(crate) mod windows;
 

@@ -128,8 +128,7 @@ impl LabelRewriter {
                 .collect(),
             source: Arc::new(Source {
                 replica: external.only(|name| without.iter().any(|label| label == name)),
-                resolution: 0,
-                endpoint: String::new(),
+                ..Source::default()
             }),
             has_merged_replicas: false,
             last_source: None,
@@ -146,6 +145,13 @@ impl LabelRewriter {
     /// Gives the source of the chunks a name, in place of that of the endpoint.
     pub fn with_source_name(mut self, name: &str) -> Self {
         self.source = Arc::new(Source { endpoint: name.to_owned(), ..Source::clone(&self.source) });
+        self
+    }
+
+    /// Declares whether a receiver of Thanos has set the external labels.
+    pub fn of_thanos_receiver(mut self, is_set: bool) -> Self {
+        let has_pod_label = is_set && !self.source.replica.is_empty();
+        self.source = Arc::new(Source { has_pod_label, ..Source::clone(&self.source) });
         self
     }
 

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 
 /// The origin of a chunk. Chunks with equal sources belong to one sequence of scrapes. Chunks with different sources
 /// are combined as described in [`combine`](crate::combine).
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Source {
     /// The replica labels that were removed from the series, with their values; empty if there were none.
     pub replica: Labels,
@@ -13,9 +13,16 @@ pub struct Source {
     pub resolution: i64,
     /// Address of the endpoint that returned the chunk; empty on the server that reads it from its own storage.
     pub endpoint: String,
+    /// Whether a receiver of Thanos has added one of the replica labels. Not all chunks of a source need to know that.
+    pub has_pod_label: bool,
 }
 
 impl Source {
+    /// Reports whether the chunks of two sources belong to one sequence of scrapes.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.resolution == other.resolution && self.replica == other.replica && self.endpoint == other.endpoint
+    }
+
     /// Reports whether a replica label is that of a receiver. The charts of Thanos give it the name of the pod as its value.
     pub fn is_receiver_label(name: &str, value: &str) -> bool {
         name.starts_with("receive")
@@ -35,6 +42,8 @@ impl Ord for Source {
     fn cmp(&self, other: &Self) -> Ordering {
         let key = |source: &Self| (source.resolution, source.replica.is_empty());
         let by_key = key(self).cmp(&key(other));
-        by_key.then_with(|| self.replica.cmp(&other.replica)).then_with(|| self.endpoint.cmp(&other.endpoint))
+        let by_name =
+            by_key.then_with(|| self.replica.cmp(&other.replica)).then_with(|| self.endpoint.cmp(&other.endpoint));
+        by_name.then(self.has_pod_label.cmp(&other.has_pod_label))
     }
 }

@@ -97,9 +97,7 @@ impl LocalBlocks {
                 }
                 let source = match last.take().filter(|last| last.replica == replica) {
                     Some(source) => source,
-                    None => {
-                        Arc::new(Source { replica, resolution: block.meta().resolution(), endpoint: String::new() })
-                    }
+                    None => Arc::new(Source { replica, resolution: block.meta().resolution(), ..Source::default() }),
                 };
                 last = Some(Arc::clone(&source));
                 Found { block: number, series, source }

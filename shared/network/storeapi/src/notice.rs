@@ -30,7 +30,7 @@ const UNTOLD_SHARDS: &str =
     "Thanos does not announce its shards, so this answer lacks blocks if one of them has no store";
 const ID_PATTERN: &str = "This answer lacks the other blocks unless another store has them";
 const SHARED_JOURNAL: &str = "so that each group serves only its own series";
-const LATE_BACKLOG: &str = "after its newer ones, so recorded series and alerts of these times may lack them";
+const LATE_BACKLOG: &str = "may lack these samples, although they are stored";
 const PARTS_OF_WRITES: &str = "the write requests of the last seconds may be included only in part, because a receiver is slow, has \
      just loaded samples from elsewhere, or has a wrong clock; repeat the query";
 
@@ -286,10 +286,10 @@ pub fn parts_of_writes() -> Notice {
 /// Returns the notice about samples that have come too late for rules. It is a hint, because they are stored and nothing is left to wait for.
 pub fn late_backlog(sender: &str, times: TimeRange) -> Notice {
     let [from, until] = [times.mint, times.maxt].map(rfc3339);
-    Notice {
-        times,
-        ..Notice::info(format!("the sender {sender} has delivered samples between {from} and {until} {LATE_BACKLOG}"))
-    }
+    let text = format!(
+        "the sender {sender} has delivered a backlog after its newer samples; recorded series and alerts between {from} and {until} {LATE_BACKLOG}"
+    );
+    Notice { times, ..Notice::info(text) }
 }
 
 /// Returns the text of a hint about members of a journal that differ in a label. `flag` names the journal.

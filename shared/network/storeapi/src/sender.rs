@@ -1,7 +1,7 @@
 //! The progress of a sender of pushed samples, as a receiver announces it.
 
 use crate::labels::{labels_from_proto, labels_to_proto};
-use farview_model::Labels;
+use farview_model::{Labels, TimeRange};
 use farview_proto::thanos::info::FarviewSender;
 
 /// The progress of a sender, as one receiver sees it in its own series. Times are in Unix ms.
@@ -25,6 +25,8 @@ pub struct SenderInfo {
     pub is_backlog_new: bool,
     /// Set while it is late: the labels of those of its series that have their own value for one of its labels.
     pub other_labels: Vec<Labels>,
+    /// The times of the results of rules that may lack its samples, because these came too late.
+    pub late_backlogs: Vec<TimeRange>,
 }
 
 impl SenderInfo {
@@ -32,46 +34,33 @@ impl SenderInfo {
     pub const COMPONENT: &'static str = "sender";
 
     pub(crate) fn from_proto(sender: FarviewSender) -> Self {
-        let FarviewSender {
-            name,
-            labels,
-            last_scrape,
-            last_end,
-            interval,
-            is_steady,
-            backlog_after,
-            is_backlog_new,
-            other_labels,
-        } = sender;
-        let labels = labels.as_ref().map(labels_from_proto).unwrap_or_default();
-        let other_labels = other_labels.iter().map(labels_from_proto).collect();
-        Self { name, labels, last_scrape, last_end, interval, is_steady, backlog_after, is_backlog_new, other_labels }
+        let late = sender.late_backlogs.as_chunks().0.iter();
+        Self {
+            name: sender.name,
+            labels: sender.labels.as_ref().map(labels_from_proto).unwrap_or_default(),
+            last_scrape: sender.last_scrape,
+            last_end: sender.last_end,
+            interval: sender.interval,
+            is_steady: sender.is_steady,
+            backlog_after: sender.backlog_after,
+            is_backlog_new: sender.is_backlog_new,
+            other_labels: sender.other_labels.iter().map(labels_from_proto).collect(),
+            late_backlogs: late.map(|[from, until]| TimeRange::new(*from, *until)).collect(),
+        }
     }
 
     pub(crate) fn to_proto(&self) -> FarviewSender {
-        let Self {
-            name,
-            labels,
-            last_scrape,
-            last_end,
-            interval,
-            is_steady,
-            backlog_after,
-            is_backlog_new,
-            other_labels,
-        } = self.clone();
-        let labels = Some(labels_to_proto(&labels));
-        let other_labels = other_labels.iter().map(labels_to_proto).collect();
         FarviewSender {
-            name,
-            labels,
-            last_scrape,
-            last_end,
-            interval,
-            is_steady,
-            backlog_after,
-            is_backlog_new,
-            other_labels,
+            name: self.name.clone(),
+            labels: Some(labels_to_proto(&self.labels)),
+            last_scrape: self.last_scrape,
+            last_end: self.last_end,
+            interval: self.interval,
+            is_steady: self.is_steady,
+            backlog_after: self.backlog_after,
+            is_backlog_new: self.is_backlog_new,
+            other_labels: self.other_labels.iter().map(labels_to_proto).collect(),
+            late_backlogs: self.late_backlogs.iter().flat_map(|times| [times.mint, times.maxt]).collect(),
         }
     }
 }

@@ -25,6 +25,7 @@ pub(crate) struct Opened {
     toc: Toc,
     replica: usize,
     external: Labels,
+    is_of_thanos_receiver: bool,
     resolution: i64,
     tombstones: Tombstones,
 }
@@ -54,7 +55,9 @@ impl Opened {
             Err(error) => return Err(unreadable(error)),
         };
         let external = input.meta.external_labels().labels().clone();
-        Ok(Self { files, toc, replica: input.replica, external, resolution: input.meta.resolution(), tombstones })
+        let is_of_thanos_receiver = farview_block::inventory::provenance::is_of_thanos_receiver(&input.meta);
+        let resolution = input.meta.resolution();
+        Ok(Self { files, toc, replica: input.replica, external, is_of_thanos_receiver, resolution, tombstones })
     }
 
     /// Starts reading symbols, series and chunks. Chunks are read in windows of `window` bytes.
@@ -70,6 +73,7 @@ impl Opened {
             block: self.files.block,
             replica: self.replica,
             external: self.external.clone(),
+            is_of_thanos_receiver: self.is_of_thanos_receiver,
             resolution: self.resolution,
             index,
             at: series.start,
@@ -142,6 +146,7 @@ pub(crate) struct BlockReader {
     pub(crate) replica: usize,
     /// Its external labels.
     pub(crate) external: Labels,
+    pub(crate) is_of_thanos_receiver: bool,
     /// Resolution of the block, in ms.
     pub(crate) resolution: i64,
     pub(crate) index: FileReader,

@@ -3,8 +3,7 @@
 use crate::input::{BlockReader, InputChunk};
 use crate::{CompactionError, Overlap};
 use farview_block::BlockId;
-use farview_model::{Labels, Samples, TimeRange};
-use farview_series::combine::turns::{TENANT_LABEL, has_pod_label, unite_turns};
+use farview_model::{Labels, Samples, TENANT_LABEL, TimeRange};
 use farview_series::{AggrChunk, ChunkData, DedupFunc, Source, combine_replicas, merge_overlaps};
 use farview_tsdb::ChunkError;
 use std::sync::Arc;
@@ -16,8 +15,6 @@ pub(crate) struct Joiner {
     blocks: Vec<BlockId>,
     /// The replica of each input.
     sources: Vec<Arc<Source>>,
-    /// The labels of each input, if receivers may have taken turns.
-    labels: Option<Vec<Labels>>,
 }
 
 impl Joiner {
@@ -39,16 +36,14 @@ impl Joiner {
             let receiver = (input.external != *sender).then(|| ("through", format!("receiver {:020}", input.replica)));
             // Only sources with different numbers of labels can be shares of one series, as those of receivers are.
             let further = (Some(sender.len()) > fewest_labels).then(|| ("with_more_labels", "true".to_owned()));
+            let has_pod_label = input.is_of_thanos_receiver && further.is_some();
             let replica = Labels::from_pairs(std::iter::once(number).chain(receiver).chain(further));
-            Arc::new(Source { replica, resolution: input.resolution, endpoint: String::new() })
+            Arc::new(Source { replica, resolution: input.resolution, endpoint: String::new(), has_pod_label })
         };
-        let has_pod =
-            |own: &Labels| own.get(TENANT_LABEL).is_some() && senders.iter().any(|other| has_pod_label(own, other));
         // Receivers may have only shares of a series. Penalties would drop some of their samples, and hide the scrape interval.
         let is_pushed = inputs.iter().any(|input| input.external.get(TENANT_LABEL).is_some());
         Self {
             overlap: if is_pushed && overlap == Overlap::Penalty { Overlap::Fill } else { overlap },
-            labels: senders.iter().any(has_pod).then(|| senders.clone()),
             blocks: inputs.iter().map(|input| input.block).collect(),
             sources: inputs.iter().zip(&senders).map(source).collect(),
         }
@@ -61,9 +56,6 @@ impl Joiner {
         let replica = Labels::from_pairs(own.replica.iter().chain([("series", values.as_str())]));
         self.sources.push(Arc::new(Source { replica, ..Source::clone(own) }));
         self.blocks.push(self.blocks[input]);
-        if let Some(all) = &mut self.labels {
-            all.push(all[input].with(&Labels::from_pairs([("__series__", format!("{values};"))])));
-        }
         self.blocks.len() - 1
     }
 
@@ -117,10 +109,6 @@ impl Joiner {
         };
         let mut chunks = pieces.iter().map(open).collect::<Result<Vec<_>, _>>()?;
         chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
-        if let Some(all) = &self.labels {
-            let position = |source: &Source| self.sources.iter().position(|own| **own == *source);
-            unite_turns(&mut chunks, |source| position(source).map(|at| all[at].clone()).unwrap_or_default());
-        }
         Ok(chunks)
     }
 

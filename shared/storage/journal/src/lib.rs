@@ -49,7 +49,7 @@ pub use journal::{Journal, JournalParts};
 pub use metrics::JournalMetrics;
 pub use peers::{Export, Peers, Recent};
 pub use segment::{is_damaged, read_any};
-pub use storage::{BucketStorage, Storage};
+pub use storage::{BucketStorage, LATE_BACKLOGS, Storage};
 pub use store::{JournalStore, Remarks};
 pub use tails::Form;
 pub use timeline::JournalTimeline;

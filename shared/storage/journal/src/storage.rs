@@ -8,6 +8,8 @@ use farview_model::time::unix_millis;
 use farview_objstore::{Bucket, Purpose};
 
 pub(crate) const CATALOG: &str = "catalog";
+/// The object in the folder of a journal in which receivers keep the times of backlogs that came too late for rules.
+pub const LATE_BACKLOGS: &str = "late-backlogs.json";
 
 pub(crate) fn log_folder(log: u64) -> String {
     key("logs", log)
@@ -55,6 +57,11 @@ impl BucketStorage {
     /// Creates the storage of the journal `name`. It sends no request.
     pub fn new(bucket: &Bucket, name: &str) -> Self {
         Self { bucket: bucket.purpose(Purpose::Journal), folder: format!("farview/journal/{name}") }
+    }
+
+    /// Returns the folder of the journal as a bucket.
+    pub fn folder(&self) -> Bucket {
+        self.bucket.within(&self.folder)
     }
 
     /// Writes, reads and deletes an object, to find out whether the bucket works. `id` is unique to this process.

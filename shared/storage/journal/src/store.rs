@@ -579,7 +579,7 @@ async fn send(
 fn join(group: &[Found], texts: &Texts, request: &SelectRequest) -> Result<ChunkSeries, JournalError> {
     let mut chunks = Vec::new();
     for one in group.iter().filter(|_| !request.skip_chunks) {
-        let source = Arc::new(Source { replica: texts.labels(&one.replica), resolution: 0, endpoint: String::new() });
+        let source = Arc::new(Source { replica: texts.labels(&one.replica), ..Source::default() });
         let own = match &one.points {
             Some(points) => points.chunks(),
             None => one.stream.chunks_until(&one.series, request.range, one.until),

@@ -110,6 +110,8 @@ pub struct Membership {
     pub step_aside: StepAside,
     /// The [ID](BucketConfig::id) of the bucket of its blocks; 0 without a journal.
     pub bucket_id: u64,
+    /// The folder of its journal, if it has one.
+    pub folder: Option<Bucket>,
     /// The blocks that Thanos has left on the volume.
     pub inherited: Inheritance,
 }
@@ -136,7 +138,7 @@ impl Membership {
             StepAside::start(Peers { peers, instance_id: &settings.instance_id, group: &group, shards }, process)
         });
         let members = Members::new(peers, shards.clone(), settings.instance_id, settings.name_flag);
-        Ok(Self { shards, members: Arc::new(members), step_aside, bucket_id: 0, inherited: None })
+        Ok(Self { shards, members: Arc::new(members), step_aside, bucket_id: 0, folder: None, inherited: None })
     }
 
     /// Tells the other members to take over, and returns when queries no longer need this one, at the earliest after `drain`. During that
@@ -220,6 +222,7 @@ pub async fn join(
     let instance_id = member.instance_id.clone();
     let membership = Membership {
         bucket_id: settings.blocks.id(),
+        folder: Some(storage.folder()),
         inherited,
         ..Membership::new(String::new(), member, grpc, process)?
     };

@@ -34,7 +34,12 @@ pub(super) async fn read(
             let replica = block.external.merge(&one.labels).only(|name| without.iter().any(|label| label == name));
             // Samples of several replicas have no single source.
             let source = (!replica.is_empty() || !block.has_merged_replicas()).then(|| {
-                Arc::new(Source { replica, resolution: block.resolution, endpoint: request.source_name(block) })
+                Arc::new(Source {
+                    replica,
+                    resolution: block.resolution,
+                    endpoint: request.source_name(block),
+                    ..Source::default()
+                })
             });
             one.chunks.iter_mut().for_each(|chunk| chunk.source.clone_from(&source));
             one.labels = in_answer(block, request, &one.labels);

@@ -86,7 +86,7 @@ fn substitute(served: &Served, request: &Request, columns: &[ChunkSeries]) -> Re
     };
     let mut chunks = single::chunks(columns, &request.select).map_err(corrupt)?;
     let replica = own.only(|name| request.select.without_replica_labels.iter().any(|label| label == name));
-    let source = Arc::new(Source { replica, resolution: WINDOW, endpoint: String::new() });
+    let source = Arc::new(Source { replica, resolution: WINDOW, ..Source::default() });
     chunks.iter_mut().for_each(|chunk| chunk.source = Some(Arc::clone(&source)));
     Ok((!chunks.is_empty()).then_some(ChunkSeries { labels, chunks }))
 }

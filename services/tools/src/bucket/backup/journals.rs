@@ -82,6 +82,8 @@ pub(in crate::bucket) struct JournalCopy {
     segments: Vec<String>,
     entries: Vec<String>,
     obsolete: Vec<String>,
+    /// The objects that members replace. They need not exist.
+    replaced: Vec<String>,
 }
 
 impl JournalCopy {
@@ -119,6 +121,7 @@ impl JournalCopy {
             segments: Vec::new(),
             entries: Vec::new(),
             obsolete: Vec::new(),
+            replaced: Vec::new(),
         };
         for (folder, source) in &sources {
             let target = targets.remove(folder).unwrap_or_default();
@@ -134,6 +137,7 @@ impl JournalCopy {
                     let is_new = |key: &&String| relation == Relation::Replaced || !target.logs.contains(*key);
                     copy.segments.extend(source.logs.iter().filter(is_new).cloned());
                     copy.entries.extend(source.catalog.difference(&target.catalog).cloned());
+                    copy.replaced.push(format!("{folder}/{}", farview_journal::LATE_BACKLOGS));
                     let surplus =
                         target.logs.difference(&source.logs).chain(target.catalog.difference(&source.catalog));
                     copy.obsolete.extend(surplus.filter(|_| direction == Direction::Backup).cloned());
@@ -169,7 +173,7 @@ impl JournalCopy {
     /// Copies the catalogs. They come last, so that an interrupted run leaves a journal that has everything it refers to. Returns the number
     /// of all copied objects.
     pub(in crate::bucket) async fn finish(&self) -> anyhow::Result<usize> {
-        for key in &self.entries {
+        for key in self.replaced.iter().chain(&self.entries) {
             copy_object(&self.from, &self.to, key).await?;
         }
         Ok(self.segments.len() + self.entries.len())

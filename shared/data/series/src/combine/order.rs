@@ -19,7 +19,7 @@ pub(crate) fn lists<'a>(chunks: impl Iterator<Item = &'a AggrChunk>) -> SmallVec
         // Overlapping downsampled chunks contain the same samples twice, in totals that begin at different times.
         let has_room = |list: &List<'_>| matches!(chunk.data, ChunkData::Raw(_)) || list.has_room(chunk);
         let is_identical = |list: &List<'_>| list.source.is_some_and(|other| std::ptr::eq(other, source));
-        let is_equal = |list: &List<'_>| list.source == Some(source);
+        let is_equal = |list: &List<'_>| list.source.is_some_and(|other| other.is_same(source));
         // Sources usually share memory, so they are compared by address first.
         let found = lists.iter().position(|list| is_identical(list) && has_room(list));
         let found = found.or_else(|| lists.iter().position(|list| is_equal(list) && has_room(list)));

@@ -174,7 +174,7 @@ mod tests {
             let mut chunks = Vec::new();
             for (name, samples) in [("a", &a), ("b", &b)] {
                 let replica = Labels::from_pairs([("replica", name)]);
-                let source = Some(Arc::new(Source { replica, resolution: 0, endpoint: String::new() }));
+                let source = Some(Arc::new(Source { replica, ..Source::default() }));
                 let packed = AggrChunk::pack(samples).unwrap().into_iter();
                 chunks.extend(packed.map(|chunk| AggrChunk { source: source.clone(), ..chunk }));
             }

@@ -7,6 +7,8 @@
 //! Sources are shares if their samples together keep one scrape interval. The scrapes of two servers never do that: every second distance
 //! between them is at most half an interval. Sources with the same number of replica labels are usually such servers. They are decoded
 //! and compared only if their scrapes have the same offset within a second, and they must keep the interval exactly.
+//!
+//! Shares that take turns at every scrape look exactly like two servers. They are united only if one is known to be a receiver of Thanos.
 
 use super::copies::are_copies;
 use super::lane::interval_of;
@@ -88,6 +90,19 @@ fn continues(list: &List<'_>, earlier: &List<'_>) -> bool {
     earlier.chunks.iter().all(|chunk| Some(chunk.maxt) < begin) || has_one_time(list) && has_one_time(earlier)
 }
 
+/// Reports whether a receiver of Thanos has samples that lie in the middle between those of a source without its label.
+fn take_turns<'a>(list: &List<'a>, receiver: &List<'a>) -> bool {
+    let alternate = |(own, other): (&AggrChunk, &AggrChunk)| {
+        let Some((interval, of_other)) = own.interval().zip(other.interval()) else { return false };
+        let is_half = |distance: i64| phase_difference(distance.saturating_sub(interval / 2), interval) <= JITTER;
+        interval > 4 * JITTER
+            && (interval - of_other).abs() <= JITTER
+            && (is_half(own.mint.saturating_sub(other.mint)) || is_half(own.maxt.saturating_sub(other.maxt)))
+    };
+    let mut sources = receiver.chunks.iter().filter_map(|chunk| chunk.source.as_ref());
+    sources.any(|source| source.has_pod_label) && overlaps(list, receiver).any(alternate)
+}
+
 fn are_shares<'a>(first: &List<'a>, second: &List<'a>, is_strict: bool) -> bool {
     let mut changes = Changes::default();
     for (own, other) in overlaps(first, second) {
@@ -133,7 +148,8 @@ pub(super) fn unite<'a>(lists: &mut SmallVec<[List<'a>; 4]>) {
                 continue;
             }
             let is_copy = are_copies(own, other);
-            if is_copy || !is_peer && continues(own, other) || are_shares(own, other, is_peer) {
+            let lacks_label = !is_peer && (continues(own, other) || take_turns(own, other));
+            if is_copy || lacks_label || are_shares(own, other, is_peer) {
                 others.push((number, own.has_shares || !is_peer && !is_copy));
             }
         }

@@ -9,7 +9,7 @@ const MARKER: f64 = f64::from_bits(STALE_NAN_BITS);
 
 fn source(replica: &str, resolution: i64) -> Option<Arc<Source>> {
     let replica = Labels::from_pairs([("replica", replica)].into_iter().filter(|(_, value)| !value.is_empty()));
-    Some(Arc::new(Source { replica, resolution, endpoint: String::new() }))
+    Some(Arc::new(Source { replica, resolution, ..Source::default() }))
 }
 
 /// Creates samples from timestamps in seconds.
@@ -680,8 +680,7 @@ fn senders_that_scrape_at_nearly_the_same_times_count_once_after_a_takeover() {
     let share = |pairs: &[(&str, &str)], offset: i64, scrapes: &dyn Fn(&i64) -> bool| {
         let timestamps = Vec::from_iter((0..120).filter(scrapes).map(|scrape| scrape * 15_000 + offset));
         let data = ChunkData::Raw(Chunk::encode_xor(&timestamps, &vec![1.0; timestamps.len()]));
-        let source =
-            Source { replica: Labels::from_pairs(pairs.iter().copied()), resolution: 0, endpoint: String::new() };
+        let source = Source { replica: Labels::from_pairs(pairs.iter().copied()), ..Source::default() };
         AggrChunk { mint: timestamps[0], maxt: timestamps[timestamps.len() - 1], data, source: Some(Arc::new(source)) }
     };
     for (divided_until, later) in [(40, 0), (40, 1), (80, 0), (80, 1)] {

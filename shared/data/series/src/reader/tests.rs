@@ -78,7 +78,7 @@ proptest! {
             parts[usize::from(at >= split)].push(t, if growth == 39 { f64::NAN } else { value });
         }
         let resolution = if is_hourly { 3_600_000 } else { 300_000 };
-        let source = Some(Arc::new(Source { replica: Default::default(), resolution, endpoint: String::new() }));
+        let source = Some(Arc::new(Source { resolution, ..Source::default() }));
         let downsampled = |samples| {
             let fine = downsample_raw(samples, 300_000).unwrap();
             if is_hourly { downsample_aggregates(&fine, 300_000, resolution).unwrap() } else { fine }

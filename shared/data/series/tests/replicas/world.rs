@@ -259,7 +259,7 @@ impl World {
     /// Returns the source of a replica.
     pub(crate) fn source(replica: usize, endpoint: &str) -> Arc<Source> {
         let labels = Labels::from_pairs([("replica", format!("r{replica}"))]);
-        Arc::new(Source { replica: labels, resolution: 0, endpoint: endpoint.to_owned() })
+        Arc::new(Source { replica: labels, endpoint: endpoint.to_owned(), ..Source::default() })
     }
 
     /// Returns whether at each moment from `from` to `to` some replica has no gap.

@@ -64,11 +64,8 @@ impl Stored {
             HOUR => downsample_aggregates(&downsample_raw(&samples, 5 * MINUTE).unwrap(), 5 * MINUTE, HOUR).unwrap(),
             _ => downsample_raw(&samples, resolution).unwrap(),
         };
-        let source = Arc::new(Source {
-            replica: Labels::from_pairs([("replica", replica)]),
-            resolution,
-            endpoint: String::new(),
-        });
+        let source =
+            Arc::new(Source { replica: Labels::from_pairs([("replica", replica)]), resolution, ..Source::default() });
         let source = (replica != UNKNOWN).then_some(source);
         self.chunks.extend(chunks.into_iter().map(|chunk| AggrChunk { source: source.clone(), ..chunk }));
         self.chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));

@@ -3,6 +3,7 @@
 use crate::lineage::edits;
 use crate::rollups::description::Description;
 use crate::{BlockId, BlockMeta};
+use farview_model::TENANT_LABEL;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value, json};
@@ -39,6 +40,9 @@ pub struct Provenance {
     /// The deletions that were open when the import or backfill of its samples began. They do not apply to it.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "BTreeSet::is_empty")]
     pub exempt: BTreeSet<BlockId>,
+    /// Whether receivers of Thanos have written all of its samples.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "std::ops::Not::not")]
+    pub thanos_receiver: bool,
     /// The description of a roll-up.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
     pub rollup: Option<Description>,
@@ -122,6 +126,7 @@ impl Provenance {
             result: Some(id),
             edits: inputs.iter().flat_map(|meta| edits(meta)).collect(),
             deletions: all.iter().flat_map(|input| input.deletions.clone()).collect(),
+            thanos_receiver: !inputs.is_empty() && inputs.iter().all(|meta| is_of_thanos_receiver(meta)),
             ..Self::default()
         };
         let first = all.into_iter().next().unwrap_or_default();
@@ -170,6 +175,19 @@ pub fn is_filtered(meta: &BlockMeta) -> bool {
     has_field(meta, "filtered")
 }
 
+/// Returns whether the external labels of a block are those of a receiver of Thanos. A replica label among them then names its pod. In the blocks
+/// of Farview's receivers, such a label names the sender.
+pub fn is_of_thanos_receiver(meta: &BlockMeta) -> bool {
+    let Some(thanos) = &meta.thanos else { return false };
+    if thanos.source.0 == "receive" {
+        // The source of a block of Farview is derived from its journal.
+        return meta.compaction.sources.contains(&meta.ulid);
+    }
+    let provenance = Provenance::of(meta);
+    // The compactor of Thanos keeps no such record.
+    provenance.thanos_receiver || provenance.result != Some(meta.ulid) && thanos.labels.contains_key(TENANT_LABEL)
+}
+
 /// Returns whether the block is a roll-up.
 pub fn is_rollup(meta: &BlockMeta) -> bool {
     has_field(meta, "rollup")
@@ -184,6 +202,22 @@ pub fn id_in_place_of(old: BlockId) -> BlockId {
 mod tests {
     use super::super::testing::{block, extended, id};
     use super::*;
+
+    #[test]
+    fn a_block_of_a_receiver_of_thanos_is_known_after_its_compaction() {
+        let [thanos, farview] = [1, 7].map(|source| {
+            let mut meta = BlockMeta::clone(&block(1, &[source]).meta);
+            meta.thanos.get_or_insert_default().source.0 = "receive".to_owned();
+            meta
+        });
+        let merged = |inputs: &[&BlockMeta]| {
+            let mut meta = BlockMeta::clone(&block(3, &[1, 7]).meta);
+            Provenance::derive(id(3), inputs, Operation::Merge).store(&mut meta);
+            meta
+        };
+        let all = [&thanos, &merged(&[&merged(&[&thanos])]), &farview, &merged(&[&thanos, &farview])];
+        assert_eq!(all.map(is_of_thanos_receiver), [true, true, false, false]);
+    }
 
     #[test]
     fn the_forms_of_released_versions_are_stored_again_unchanged() {
