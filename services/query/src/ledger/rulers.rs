@@ -15,7 +15,7 @@ use farview_model::{Labels, METRIC_NAME, TimeRange};
 use farview_storeapi::{RuleSet, SenderInfo};
 
 /// The metric to which all alerting rules write.
-const ALERTS: &str = "ALERTS";
+pub(super) const ALERTS: &str = "ALERTS";
 /// Time before its end up to which a ruler with remote write is taken to have sent its results, in ms.
 const MAX_WRITE_DELAY: i64 = 15 * 60_000;
 
@@ -31,16 +31,6 @@ impl Ledger {
                 record.rules_since = since;
             }
         }
-    }
-
-    /// Reports whether a request can select results of rules. Those of unknown or removed rules are recognised by a colon in their name.
-    pub(super) fn may_select_results(&self, criteria: &EndpointCriteria<'_>) -> bool {
-        let of_name = || criteria.matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME);
-        let mut names = self.records().flat_map(|record| &record.rules).flat_map(|rules| &rules.names);
-        !criteria.matchers.is_empty()
-            && (criteria.matches_metric(ALERTS)
-                || of_name().any(|matcher| matcher.value().contains(':'))
-                || names.any(|name| criteria.matches_metric(name)))
     }
 
     fn have_same_labels(&self, a: &RuleSet, b: &RuleSet) -> bool {

@@ -9,7 +9,7 @@
 use super::{EndpointCriteria, Ledger, Missing};
 use farview_model::time::{rfc3339_seconds, unix_millis};
 use farview_model::{Labels, METRIC_NAME, TimeRange};
-use farview_storeapi::{Notice, SenderInfo, notice};
+use farview_storeapi::SenderInfo;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -24,8 +24,6 @@ const UNUSUAL_BY: i64 = 10_000;
 const EXPECTED_FOR: i64 = 36 * 3_600_000;
 /// Delay of a sender up to which the receivers have all series that have stopped with it, in ms.
 const IN_MEMORY_FOR: i64 = 45 * 60_000;
-/// Maximum number of late backlogs that one selector reports.
-const MAX_NOTICES: usize = 3;
 /// A name that only a selector for all metrics matches.
 const UNUSED_METRIC: &str = "?";
 
@@ -34,7 +32,7 @@ const UNUSED_METRIC: &str = "?";
 #[serde(default)]
 pub(super) struct Sender {
     #[serde(serialize_with = "as_map")]
-    labels: Labels,
+    pub(super) labels: Labels,
     /// See [`SenderInfo::other_labels`].
     other_labels: BTreeSet<BTreeMap<String, String>>,
     /// The time of its last `up`, if it is expected to send more.
@@ -184,22 +182,6 @@ impl Ledger {
         self.senders_with(criteria, now, |sender| sender.delayed(now))
     }
 
-    /// Describes the backlogs that results of rules may lack, if a request can select such results.
-    pub(crate) fn late_backlogs(&self, criteria: &EndpointCriteria<'_>) -> Vec<Notice> {
-        let mut found: BTreeMap<&str, TimeRange> = BTreeMap::new();
-        for sender in &self.late_backlogs {
-            if sender.other_labels.iter().chain([&sender.labels]).any(|labels| criteria.may_match(labels)) {
-                for times in sender.late_backlogs.iter().filter(|times| times.overlaps(criteria.range)) {
-                    found.entry(&sender.name).and_modify(|all| *all = all.union(*times)).or_insert(*times);
-                }
-            }
-        }
-        if found.is_empty() || !self.may_select_results(criteria) {
-            return Vec::new();
-        }
-        found.into_iter().take(MAX_NOTICES).map(|(name, times)| notice::late_backlog(name, times)).collect()
-    }
-
     /// Describes the senders for which `progress` returns the time up to which they have delivered, and a reason.
     fn senders_with(
         &self,
@@ -297,33 +279,6 @@ mod tests {
         sibling.learn(&ledger.share(true, at(600)), at(600));
         assert!(is_missing(&mut sibling, 601, None));
         assert!(!is_missing(&mut ledger, 100 + 36 * 60, None));
-    }
-
-    #[test]
-    fn a_late_backlog_is_reported_for_the_results_of_rules_at_its_times() {
-        let sender = SenderInfo {
-            name: "west".to_owned(),
-            labels: Labels::from_pairs([("cluster", "west")]),
-            late_backlogs: vec![TimeRange::new(10 * MINUTE, 20 * MINUTE)],
-            ..SenderInfo::default()
-        };
-        let info = EndpointInfo { component: "receive".to_owned(), senders: vec![sender], ..EndpointInfo::default() };
-        let members = vec![Member::up("r:1", Arc::new(info))];
-        let mut ledger = ledger(1_000_000);
-        ledger.observe(&[Name { name: "r:1".to_owned(), members, ..Name::default() }], at(1_000_000));
-        for (metric, cluster, since, is_reported) in [
-            ("job:up:sum", "west", 15, true),
-            ("ALERTS", "west", 15, true),
-            ("up", "west", 15, false),
-            ("job:up:sum", "east", 15, false),
-            ("job:up:sum", "west", 21, false),
-        ] {
-            let matchers = [Matcher::equal(METRIC_NAME, metric), Matcher::equal("cluster", cluster)];
-            let range = TimeRange::new(since * MINUTE, 30 * MINUTE);
-            let found = ledger.late_backlogs(&EndpointCriteria { matchers: &matchers, range, ..EndpointCriteria::ALL });
-            assert_eq!(found.iter().any(Notice::is_hint), is_reported, "{metric} {cluster} {since}");
-        }
-        assert!(ledger.late_senders(&EndpointCriteria::ALL, at(1_000_000)).is_empty());
     }
 
     #[test]
