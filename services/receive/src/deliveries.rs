@@ -7,6 +7,7 @@
 //! Both are read from the series in memory, so it does not matter which member gets the requests. Each member announces what its own slots
 //! show, and the query services put that together. [`outage`] follows the other series of a sender that is late.
 
+mod clocks;
 mod gaps;
 mod late;
 mod origins;
@@ -17,6 +18,7 @@ mod targets;
 mod times;
 
 use crate::config::TenantFlags;
+use clocks::FastClocks;
 use farview_head::record::{self, RecordWriter, SeriesId};
 use farview_head::{Head, SeriesRef, Stream};
 use farview_model::{Labels, METRIC_NAME, Slots, TimeRange};
@@ -96,6 +98,7 @@ pub(crate) struct Deliveries {
     /// The senders that have had a brief delay lately, each with its end in ms. A search at each of their delays would cost too much.
     delayed: Mutex<BTreeMap<Key, i64>>,
     pub(crate) late: LateBacklogs,
+    clocks: Mutex<FastClocks>,
     /// The result of the last round, and the slots that it has read.
     announced: Mutex<(Vec<SenderInfo>, Slots)>,
 }
@@ -175,7 +178,9 @@ impl Deliveries {
         }
         let streams = head.streams();
         let found = Vec::from_iter(streams.iter().map(|stream| ScrapeSeries::select(stream, slots)));
-        let targets = self.targets(&found, now);
+        let mut targets = self.targets(&found, now);
+        self.clocks.lock().remove_from(&mut targets, now);
+        targets.values_mut().for_each(|all| targets::note_silent_replicas(all));
         let scraping: BTreeSet<_> = targets.keys().filter(|(_, shard)| shard != PROBES).map(|key| &key.0).collect();
         let named = |key: &Key, info| SenderInfo { name: self.name(key), labels: key.0.clone(), ..info };
         let describe = |(labels, shard): &Key, all| match shard == PROBES && scraping.contains(labels) {
@@ -231,7 +236,8 @@ impl Deliveries {
     fn follow_outages(&self, targets: &Targets<'_>, senders: &mut BTreeMap<Key, SenderInfo>, slots: Slots, now: i64) {
         let (outages, searched) = &mut *self.outages.lock();
         let is_due = !(0..SEARCH_INTERVAL).contains(&(now - *searched));
-        let has_started = self.announced.lock().1.is_empty();
+        let read = self.announced.lock().1;
+        let has_started = read.is_empty();
         let early = if slots.is_empty() { BTreeMap::new() } else { std::mem::take(&mut *self.early.lock()) };
         let mut delayed = self.delayed.lock();
         delayed.retain(|_, ended| now - *ended < MIN_PAUSE);
@@ -268,9 +274,14 @@ impl Deliveries {
         }
         outages.retain(|key, _| senders.contains_key(key));
         for (key, info) in senders {
+            let was_late = outages.contains_key(key);
+            // The previous owner of the slots may have waited for a backlog.
+            if !read.contains_all(slots) && info.is_steady {
+                outages.entry(key.clone()).or_insert_with(|| Outage::new(info, now)).take_over_gaps(now);
+            }
             let has_ended = outages.get_mut(key).is_some_and(|outage| !outage.announce(info, &targets[key], now));
             if has_ended && let Some(outage) = outages.remove(key) {
-                if outage.is_brief() {
+                if was_late && outage.is_brief() {
                     delayed.entry(key.clone()).or_insert(now);
                 }
                 self.late.watch(info, outage.missed(), &targets[key], now);
@@ -646,6 +657,66 @@ mod tests {
         assert!(late_minutes(&deliveries).is_empty());
         deliver(201..=222, 222);
         assert_eq!(late_minutes(&deliveries).len(), 1);
+    }
+
+    #[test]
+    fn a_new_member_waits_for_the_backlog_of_a_recent_gap_and_watches_it() {
+        for missed in [9, 17, 200] {
+            let head = Head::new(0);
+            let scrape = |replica, scrapes: std::ops::RangeInclusive<i64>| {
+                add_series(&head, [replica, "far west", "up", "node"], scrapes.map(|scrape| scrape * 5_000), 1.0);
+            };
+            scrape("a", 0..=200);
+            scrape("b", 1..=200);
+            let deliveries = deliveries();
+            let is_awaited = |last: i64| {
+                scrape("b", 200 + missed..=last + missed);
+                let info = announced(&deliveries, &head, (last + missed) * 5_000).unwrap();
+                info.backlog_after.into_iter().chain(info.last_scrape).min() == Some(200 * 5_000)
+            };
+            assert_eq!([204, 208, 240].map(is_awaited), [true, true, false], "{missed}");
+            scrape("a", 201..=240 + missed);
+            is_awaited(241);
+            assert_eq!(late_minutes(&deliveries).len(), 1, "{missed}");
+        }
+    }
+
+    #[test]
+    fn regular_crashes_are_no_longer_interval_while_the_replica_is_silent() {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        for replica in ["a", "b"] {
+            add_series(&head, [replica, "far west", "up", "node"], (0..=20 * MINUTE).step_by(15_000), 1.0);
+        }
+        for now in (20 * MINUTE..30 * MINUTE).step_by(5_000) {
+            add_series(&head, ["b", "far west", "up", "node"], [now / MINUTE * MINUTE], 1.0);
+            let info = announced(&deliveries, &head, now).unwrap();
+            assert_eq!(info.backlog_after, (now >= 21 * MINUTE).then_some(20 * MINUTE), "{now}");
+        }
+    }
+
+    #[test]
+    fn rules_do_not_wait_for_a_sender_that_misses_scrapes_all_the_time() {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        for now in (0..30 * MINUTE).step_by(5_000) {
+            add(&head, "up", [now].into_iter().filter(|now| now % MINUTE < 40_000), 1.0);
+            let waits = announced(&deliveries, &head, now).is_some_and(|info| info.backlog_after.is_some());
+            assert!(!waits || now < 18 * MINUTE, "{now}");
+        }
+    }
+
+    #[test]
+    fn a_target_whose_clock_is_ahead_hides_no_silence() {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        add(&head, "up", minutes(0..=30), 1.0);
+        let last_minute = |ahead_until: i64, minute: i64| {
+            add_of_job(&head, ["up", "federated"], minutes(0..=ahead_until), 1.0);
+            announced(&deliveries, &head, minute * MINUTE).unwrap().last_scrape.unwrap() / MINUTE
+        };
+        assert_eq!([last_minute(33, 30), last_minute(33, 32), last_minute(33, 35)], [30; 3]);
+        assert!(last_minute(43, 40) >= 40, "it counts if it goes on alone");
     }
 
     #[test]

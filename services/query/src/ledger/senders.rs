@@ -103,6 +103,10 @@ impl Sender {
             *longest = [longest[1], longest[2], 0];
         }
         longest[2] = longest[2].max(usual);
+        // A restart of the sender has left a gap. Its samples were not late.
+        if self.backlog_after.is_some() && self.is_backlog_new {
+            *longest = [longest[0]; 3];
+        }
         delay > longest[0] + UNUSUAL_BY
     }
 
@@ -279,6 +283,26 @@ mod tests {
         sibling.learn(&ledger.share(true, at(600)), at(600));
         assert!(is_missing(&mut sibling, 601, None));
         assert!(!is_missing(&mut ledger, 100 + 36 * 60, None));
+    }
+
+    #[test]
+    fn the_gap_of_a_restart_does_not_become_the_usual_delay() {
+        let mut sender = Sender::default();
+        for second in 0..=315 {
+            let last =
+                [200..230, 300..316].into_iter().find(|gap| gap.contains(&second)).map_or(second, |gap| gap.start);
+            let backlog_after = (230..290).contains(&second).then_some(200_000);
+            let last_scrape = Some(last * 1_000);
+            let info = SenderInfo {
+                last_scrape,
+                is_steady: true,
+                backlog_after,
+                is_backlog_new: true,
+                ..SenderInfo::default()
+            };
+            sender.update(&[&info], second * 1_000);
+        }
+        assert!(sender.is_delayed);
     }
 
     #[test]

@@ -17,6 +17,9 @@ use std::collections::BTreeMap;
 /// Maximum number of jobs whose gaps are watched after an outage. The jobs of a sender usually have the same ones.
 const WATCHED_JOBS: usize = 3;
 
+/// Number of gaps in the minutes before an outage from which such gaps are usual for a job.
+const USUAL_FROM: usize = 3;
+
 /// Scrapes of a job that no replica has delivered.
 struct Gap {
     /// The times of the scrapes around them.
@@ -25,6 +28,14 @@ struct Gap {
     instance: String,
     /// The last time at which it has shrunk, in ms.
     shrunk: Option<i64>,
+    /// Whether it lacks several scrapes, and another replica is silent.
+    is_beside_silent_replica: bool,
+}
+
+impl Gap {
+    fn length(&self) -> i64 {
+        self.around.maxt - self.around.mint
+    }
 }
 
 /// The gaps of a sender, by job.
@@ -64,7 +75,11 @@ impl Gaps {
                     let is_smaller = gap.around != around && gap.around.union(around) == gap.around;
                     if is_smaller { Some(now) } else { gap.shrunk }
                 });
-            Gap { around, instance: replicas[0].instance().to_owned(), shrunk }
+            let is_beside_silent_replica = replicas.iter().any(|target| {
+                target.has_silent_replica
+                    && interval_of(target).is_some_and(|interval| around.maxt - around.mint > interval / 2 * 5)
+            });
+            Gap { around, instance: replicas[0].instance().to_owned(), shrunk, is_beside_silent_replica }
         };
         let of_job = |(job, replicas): (&str, Vec<&Target<'_>>)| {
             (
@@ -89,10 +104,21 @@ impl Gaps {
         self.0.iter().map(of_job).filter(|all| !all.is_empty()).take(WATCHED_JOBS).flatten().collect()
     }
 
-    /// Returns the start of the gaps that end after a time, and whose backlog may still begin. Times are in ms.
-    pub(super) fn awaited_after(&self, time: i64, now: i64) -> Option<i64> {
-        let recent = self.0.values().flatten().filter(|gap| now - gap.around.maxt < BACKLOG_WITHIN);
-        recent.filter(|gap| gap.around.maxt > time).map(|gap| gap.around.mint).min()
+    /// Returns the start of the gaps of an outage, while the backlog of one of them may still begin. Times are in ms.
+    ///
+    /// Some senders miss scrapes all the time. Their rules must not wait for ever, so their usual gaps do not count. Nor do gaps after the
+    /// outage, unless a replica may fill them.
+    pub(super) fn awaited_after(&self, outage: TimeRange, now: i64) -> Option<i64> {
+        let of_job = |gaps: &Vec<Gap>| {
+            let (earlier, own) = gaps.split_at(gaps.partition_point(|gap| gap.around.maxt <= outage.mint));
+            let is_usual =
+                |gap: &Gap| earlier.iter().filter(|other| other.length() >= gap.length() / 4 * 3).count() >= USUAL_FROM;
+            let is_awaited =
+                |gap: &Gap| gap.is_beside_silent_replica || gap.around.mint < outage.maxt && !is_usual(gap);
+            let mut recent = own.iter().filter(|gap| now - gap.around.maxt < BACKLOG_WITHIN);
+            own.first().filter(|_| recent.any(is_awaited)).map(|gap| gap.around.mint)
+        };
+        self.0.values().filter_map(of_job).min()
     }
 
     /// Returns the time up to which the backlog has arrived, if one is arriving. Times are in ms.

@@ -43,6 +43,8 @@ pub(super) struct Outage {
     /// The last time at which these have made progress.
     active: i64,
     gaps: Gaps,
+    /// The time after which gaps count if that is before its beginning, because this member has just got the series.
+    earlier_gaps: Option<i64>,
 }
 
 impl Outage {
@@ -52,18 +54,33 @@ impl Outage {
         let is_after_start = has_started && now - began <= info.interval + MIN_PAUSE;
         let is_brief = now - began <= info.interval + LATE_AFTER;
         let late_after = if is_after_start || is_brief { DELAYED_AFTER } else { LATE_AFTER };
-        let outage = Self {
-            began,
-            late_after,
-            is_after_start,
+        let outage = Self { began, late_after, is_after_start, ..Self::new(info, now) };
+        (now - began > info.interval + late_after).then_some(outage)
+    }
+
+    /// Creates one for a sender that is not late.
+    pub(super) fn new(info: &SenderInfo, now: i64) -> Self {
+        Self {
+            began: info.last_scrape.unwrap_or(now),
+            late_after: DELAYED_AFTER,
+            is_after_start: false,
             interval: info.interval,
             late_at: now,
             other_labels: BTreeSet::new(),
             outstanding: LastSamples::new(),
             active: now,
             gaps: Gaps::default(),
-        };
-        (now - began > info.interval + late_after).then_some(outage)
+            earlier_gaps: None,
+        }
+    }
+
+    /// Lets the gaps count that have ended in the last minutes, however long they are.
+    pub(super) fn take_over_gaps(&mut self, now: i64) {
+        self.earlier_gaps = Some(self.gaps_after().min(now - MAX_INTERVAL));
+    }
+
+    fn gaps_after(&self) -> i64 {
+        self.earlier_gaps.unwrap_or(self.began)
     }
 
     /// Returns whether it is only a delay so far. Query services have an info about that, and need its other labels.
@@ -149,13 +166,14 @@ impl Outage {
 
     /// Returns the gaps that it has left.
     pub(super) fn missed(&self) -> Vec<Missed> {
-        self.gaps.missed(self.began)
+        self.gaps.missed(self.gaps_after())
     }
 
     /// Adds the findings to the announcement of the sender. Returns whether the outage goes on.
     pub(super) fn announce(&mut self, info: &mut SenderInfo, targets: &[Target<'_>], now: i64) -> bool {
-        if targets.iter().any(|target| target.last() > self.began) {
-            self.gaps.update(targets, self.began - MAX_INTERVAL, now);
+        if targets.iter().any(|target| target.last() > self.gaps_after()) {
+            let since = if self.earlier_gaps.is_some() { i64::MIN } else { self.began - MAX_INTERVAL };
+            self.gaps.update(targets, since, now);
         }
         let is_late = self.is_late(info, now);
         if is_late {
@@ -174,7 +192,7 @@ impl Outage {
         let backlog = self.outstanding.keys().next().copied().filter(|_| has_backlog);
         info.backlog_after = backlog.into_iter().chain(self.gaps.backlog_after(now)).chain(info.backlog_after).min();
         if info.backlog_after.is_none() {
-            info.backlog_after = self.gaps.awaited_after(self.began, now);
+            info.backlog_after = self.gaps.awaited_after(TimeRange::new(self.gaps_after(), self.late_at), now);
             info.is_backlog_new = info.backlog_after.is_some();
         }
         info.other_labels = self.other_labels.iter().cloned().collect();

@@ -142,6 +142,8 @@ impl Rhythm {
         let mut distances = Vec::from_iter(run.array_windows().map(|[a, b]| b - a));
         // Two equal distances at the end show that the interval was changed.
         let latest = distances.last_chunk().filter(|[a, b]| a.abs_diff(*b) <= b.unsigned_abs() / 20).map(|[_, b]| *b);
+        // An agent that keeps crashing looks the same. Its gaps matter while its replica may fill them.
+        let latest = latest.filter(|_| !target.has_silent_replica);
         distances.sort_unstable();
         let interval = distances.get(distances.len() / 2).copied().max(latest);
         if whole.mint < range.mint {

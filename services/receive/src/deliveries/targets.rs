@@ -4,7 +4,7 @@
 //! over the slots of the receivers. So a member sees most targets although it has only some slots, and a series that is behind the others
 //! shows a queue that is stuck.
 
-use super::times::{MAX_INTERVAL, MAX_SKEW, QUEUE_SPREAD};
+use super::times::{MAX_INTERVAL, MAX_SKEW, MIN_PAUSE, QUEUE_SPREAD};
 use farview_head::record::SeriesId;
 use farview_head::{Selection, SeriesRef, Stream};
 use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange};
@@ -37,7 +37,22 @@ pub(super) struct Target<'a> {
     pub(super) behind: Option<SeriesRef<'a>>,
     /// Whether its job consists of probes, which often come from the agent of another cluster.
     pub(super) is_probe: bool,
+    /// Whether another replica of its sender has stopped, and may deliver the scrapes that this one misses.
+    pub(super) has_silent_replica: bool,
     last: i64,
+}
+
+/// Sets [`Target::has_silent_replica`] for the targets of a sender.
+pub(super) fn note_silent_replicas(all: &mut [Target<'_>]) {
+    let mut replicas: BTreeMap<&Labels, i64> = BTreeMap::new();
+    for target in all.iter().filter(|target| !target.series.has_ended()) {
+        let last = replicas.entry(target.stream.external()).or_insert(target.last);
+        *last = target.last.max(*last);
+    }
+    let oldest = replicas.into_values().min();
+    for target in all {
+        target.has_silent_replica = oldest.is_some_and(|oldest| target.last - oldest > MIN_PAUSE);
+    }
 }
 
 pub(super) fn samples_of(stream: &Stream, series: &SeriesId, range: TimeRange) -> Samples {
@@ -111,6 +126,7 @@ impl<'a> ScrapeSeries<'a> {
             series: newest,
             behind: Some(oldest).filter(|oldest| !oldest.has_ended() && last(&newest) - last(oldest) > QUEUE_SPREAD),
             is_probe: probing_jobs.contains(&newest.get("job")),
+            has_silent_replica: false,
             last: last_until(self.stream, newest, now),
         })
     }
