@@ -122,9 +122,9 @@ pub struct FarviewSource {
     /// The endpoint that returned the chunks. Set by the query service that received them.
     #[prost(string, tag = "3")]
     pub endpoint: ::prost::alloc::string::String,
-    /// Whether a receiver of Thanos has added one of the replica labels.
+    /// Whether a receiver of Thanos has stored the samples.
     #[prost(bool, tag = "4")]
-    pub has_pod_label: bool,
+    pub is_of_thanos_receiver: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LabelMatcher {

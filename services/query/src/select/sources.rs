@@ -39,12 +39,6 @@ pub(crate) fn has_pushed_series(info: &EndpointInfo) -> bool {
     info.role() == Role::Receive || info.role() == Role::Store && info.label_sets.iter().any(is_of_receiver)
 }
 
-/// Reports whether an endpoint of Thanos has pushed series with one of these replica labels among its external labels.
-pub(crate) fn has_pod_label(info: &EndpointInfo, replica_labels: &[String]) -> bool {
-    let has_one = |labels: &Labels| replica_labels.iter().any(|name| labels.get(name).is_some());
-    info.version.is_empty() && has_pushed_series(info) && info.label_sets.iter().any(has_one)
-}
-
 /// Splits a request to an endpoint into one part for each replica. Together, the parts have all series.
 pub(crate) fn split_by_replica(info: &EndpointInfo, request: &SelectRequest) -> Vec<Subrequest> {
     if !info.version.is_empty() || request.skip_chunks || !request.sources {
@@ -99,8 +93,8 @@ pub(crate) struct SourceTagger<'a> {
     part: &'a Subrequest,
     /// Replica labels that the series still have, because the endpoint cannot remove them.
     remaining_labels: &'a [String],
-    /// See [`Source::has_pod_label`].
-    pub(crate) has_pod_label: bool,
+    /// See [`Source::is_of_thanos_receiver`].
+    pub(crate) is_of_thanos_receiver: bool,
     known: Vec<Arc<Source>>,
     /// The last series, and the end of its raw chunks in ms. It is set only if overlapping chunks are different replicas.
     previous: Option<(Labels, i64)>,
@@ -108,7 +102,7 @@ pub(crate) struct SourceTagger<'a> {
 
 impl<'a> SourceTagger<'a> {
     pub(crate) fn new(endpoint: &'a str, part: &'a Subrequest, remaining_labels: &'a [String]) -> Self {
-        Self { endpoint, part, remaining_labels, has_pod_label: false, known: Vec::new(), previous: None }
+        Self { endpoint, part, remaining_labels, is_of_thanos_receiver: false, known: Vec::new(), previous: None }
     }
 
     /// Leaves the origin of overlapping chunks unknown, so that their scrape times tell the replicas apart. As one source, all would count.
@@ -159,8 +153,13 @@ impl<'a> SourceTagger<'a> {
                             Some(known) => Arc::clone(known),
                             None => {
                                 let endpoint = self.endpoint.to_owned();
-                                let has_pod_label = self.has_pod_label;
-                                self.intern(Source { replica: replica.clone(), resolution, endpoint, has_pod_label })
+                                let is_of_thanos_receiver = self.is_of_thanos_receiver;
+                                self.intern(Source {
+                                    replica: replica.clone(),
+                                    resolution,
+                                    endpoint,
+                                    is_of_thanos_receiver,
+                                })
                             }
                         }
                     }
@@ -194,7 +193,7 @@ pub(crate) fn join_copies(ChunkSeries { chunks, .. }: &mut ChunkSeries) {
         }
     }
     let is_pushed = |source: &Source| source.endpoint.starts_with(JOURNAL);
-    let key = |source: &Source| (is_pushed(source), source.has_pod_label);
+    let key = |source: &Source| (is_pushed(source), source.is_of_thanos_receiver);
     sources.sort_by(|a, b| key(a).cmp(&key(b)).then_with(|| b.cmp(a)));
     while let Some(own) = sources.pop() {
         sources.retain(|other| {
@@ -317,8 +316,8 @@ mod tests {
             let chunks = chunks.iter().flat_map(|times| AggrChunk::pack(&samples(times)).unwrap()).collect();
             let mut series = vec![ChunkSeries { labels: Labels::empty(), chunks }];
             let part = Subrequest { matchers: Vec::new(), replica: Some(Labels::from_pairs([("replica", replica)])) };
-            let has_pod_label = *endpoint == "thanos receiver";
-            SourceTagger { has_pod_label, ..SourceTagger::new(endpoint, &part, &[]) }.tag(&mut series);
+            let is_of_thanos_receiver = *endpoint == "thanos receiver";
+            SourceTagger { is_of_thanos_receiver, ..SourceTagger::new(endpoint, &part, &[]) }.tag(&mut series);
             merge.feed(input, series).unwrap();
             merge.finish(input);
         }

@@ -1,6 +1,6 @@
 //! Queries one endpoint, or its replicas, and forwards the frames to the merge.
 
-use super::sources::{SourceTagger, Subrequest, has_pod_label, has_pushed_series};
+use super::sources::{SourceTagger, Subrequest, has_pushed_series};
 use super::{Fanout, Message, StreamError, cancelled, size_bytes};
 use crate::call::{Attempt, Kind, Target};
 use crate::endpoints::{Endpoint, Hidden, unserved};
@@ -113,8 +113,8 @@ impl EndpointTask {
         let name = self.source_name();
         let mut tagger = SourceTagger::new(&name, &self.part, remaining_labels);
         let live = call.endpoint.live.as_ref();
-        tagger.has_pod_label =
-            live.is_some_and(|live| has_pod_label(&live.identity, &self.request.without_replica_labels));
+        tagger.is_of_thanos_receiver =
+            live.is_some_and(|live| live.identity.version.is_empty() && has_pushed_series(&live.identity));
         if !strip_locally && self.part.may_have_several_replicas(&self.request) {
             tagger.expect_several_replicas();
         }

@@ -148,10 +148,9 @@ impl LabelRewriter {
         self
     }
 
-    /// Declares whether a receiver of Thanos has set the external labels.
-    pub fn of_thanos_receiver(mut self, is_set: bool) -> Self {
-        let has_pod_label = is_set && !self.source.replica.is_empty();
-        self.source = Arc::new(Source { has_pod_label, ..Source::clone(&self.source) });
+    /// Declares whether a receiver of Thanos has stored the samples.
+    pub fn of_thanos_receiver(mut self, is_of_thanos_receiver: bool) -> Self {
+        self.source = Arc::new(Source { is_of_thanos_receiver, ..Source::clone(&self.source) });
         self
     }
 

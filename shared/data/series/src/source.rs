@@ -13,8 +13,9 @@ pub struct Source {
     pub resolution: i64,
     /// Address of the endpoint that returned the chunk; empty on the server that reads it from its own storage.
     pub endpoint: String,
-    /// Whether a receiver of Thanos has added one of the replica labels. Not all chunks of a source need to know that.
-    pub has_pod_label: bool,
+    /// Whether a receiver of Thanos has stored the samples. One of Farview may then have the other ones of the series.
+    /// Not all chunks of a source need to know that.
+    pub is_of_thanos_receiver: bool,
 }
 
 impl Source {
@@ -44,6 +45,6 @@ impl Ord for Source {
         let by_key = key(self).cmp(&key(other));
         let by_name =
             by_key.then_with(|| self.replica.cmp(&other.replica)).then_with(|| self.endpoint.cmp(&other.endpoint));
-        by_name.then(self.has_pod_label.cmp(&other.has_pod_label))
+        by_name.then(self.is_of_thanos_receiver.cmp(&other.is_of_thanos_receiver))
     }
 }

@@ -32,13 +32,18 @@ impl Joiner {
             let receivers =
                 inputs.iter().zip(&senders).filter(|(other, own)| *own == sender && other.external != *sender);
             let number = receivers.map(|(other, _)| other.replica).min().unwrap_or(input.replica);
-            let number = ("replica", format!("{number:020}"));
+            // The number must not look like the label of another sender if this input only lacks the label of a receiver.
+            let lacks_label = |(other, own): (&BlockReader, &Labels)| {
+                other.is_of_thanos_receiver && own.len() > sender.len() && own.includes(sender)
+            };
+            let name = if inputs.iter().zip(&senders).any(lacks_label) { "unlabelled" } else { "replica" };
+            let number = (name, format!("{number:020}"));
             let receiver = (input.external != *sender).then(|| ("through", format!("receiver {:020}", input.replica)));
             // Only sources with different numbers of labels can be shares of one series, as those of receivers are.
             let further = (Some(sender.len()) > fewest_labels).then(|| ("with_more_labels", "true".to_owned()));
-            let has_pod_label = input.is_of_thanos_receiver && further.is_some();
+            let is_of_thanos_receiver = input.is_of_thanos_receiver;
             let replica = Labels::from_pairs(std::iter::once(number).chain(receiver).chain(further));
-            Arc::new(Source { replica, resolution: input.resolution, endpoint: String::new(), has_pod_label })
+            Arc::new(Source { replica, resolution: input.resolution, endpoint: String::new(), is_of_thanos_receiver })
         };
         // Receivers may have only shares of a series. Penalties would drop some of their samples, and hide the scrape interval.
         let is_pushed = inputs.iter().any(|input| input.external.get(TENANT_LABEL).is_some());

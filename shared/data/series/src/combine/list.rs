@@ -52,6 +52,11 @@ impl<'a> List<'a> {
         lane
     }
 
+    /// Returns whether a receiver of Thanos has stored some of its chunks.
+    pub(super) fn is_of_thanos_receiver(&self) -> bool {
+        self.chunks.iter().filter_map(|chunk| chunk.source.as_ref()).any(|source| source.is_of_thanos_receiver)
+    }
+
     /// Returns whether a chunk begins after the end of the list.
     pub(super) fn has_room(&self, chunk: &AggrChunk) -> bool {
         self.chunks.last().is_none_or(|last| last.maxt < chunk.mint)

@@ -32,6 +32,7 @@ pub(crate) fn lists<'a>(chunks: impl Iterator<Item = &'a AggrChunk>) -> SmallVec
     lists.extend(unknown::lists(&unknown));
     if lists.len() > 1 {
         receivers::unite(&mut lists);
+        shares::label_merged(&mut lists);
         shares::limit_intervals(&mut lists);
         shares::unite(&mut lists);
         sort(&mut lists);

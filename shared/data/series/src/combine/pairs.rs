@@ -26,6 +26,12 @@ pub(super) fn have_one_offset(first: &AggrChunk, second: &AggrChunk) -> bool {
     distances.into_iter().any(|distance| phase_difference(distance, 1_000) <= JITTER)
 }
 
+/// Reports whether two chunks look like all scrapes of one server, without decoding them.
+pub(super) fn have_same_scrapes(first: &AggrChunk, second: &AggrChunk) -> bool {
+    let interval = first.interval().filter(|interval| second.interval() == Some(*interval));
+    interval.is_some_and(|interval| phase_difference(first.mint.saturating_sub(second.mint), interval) <= JITTER)
+}
+
 /// Returns the pairs of chunks that overlap.
 pub(super) fn overlaps<'l, 'a>(
     first: &'l List<'a>,

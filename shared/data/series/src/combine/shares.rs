@@ -14,12 +14,16 @@ use super::copies::are_copies;
 use super::lane::interval_of;
 use super::list::List;
 use super::nearby::phase_difference;
-use super::pairs::{JITTER, Sample, have_one_offset, overlaps, samples};
-use crate::AggrChunk;
+use super::pairs::{JITTER, Sample, have_one_offset, have_same_scrapes, overlaps, samples};
+use crate::{AggrChunk, Source};
 use smallvec::SmallVec;
+use std::sync::LazyLock;
 
 /// Number of changes between two sources after which they can be told to be different servers.
 const ENOUGH_CHANGES: usize = 8;
+
+/// The source of [merged](label_merged) chunks.
+static MERGED: LazyLock<Source> = LazyLock::new(Source::default);
 
 /// The places in the samples of two sources at which one that only the first has is next to one that only the second has.
 #[derive(Debug, Clone, Copy, Default)]
@@ -77,12 +81,6 @@ fn usual_interval(samples: &[Sample]) -> Option<i64> {
     distances.get(distances.len() / 8).copied()
 }
 
-/// Reports whether two chunks look like all scrapes of one server, without decoding them.
-fn have_same_scrapes(first: &AggrChunk, second: &AggrChunk) -> bool {
-    let interval = first.interval().filter(|interval| second.interval() == Some(*interval));
-    interval.is_some_and(|interval| phase_difference(first.mint.saturating_sub(second.mint), interval) <= JITTER)
-}
-
 /// Reports whether a source has taken over from one with more replica labels. Its samples may be too few or too irregular for an interval.
 fn continues(list: &List<'_>, earlier: &List<'_>) -> bool {
     let begin = list.chunks.iter().map(|chunk| chunk.mint).min();
@@ -99,8 +97,10 @@ fn take_turns<'a>(list: &List<'a>, receiver: &List<'a>) -> bool {
             && (interval - of_other).abs() <= JITTER
             && (is_half(own.mint.saturating_sub(other.mint)) || is_half(own.maxt.saturating_sub(other.maxt)))
     };
-    let mut sources = receiver.chunks.iter().filter_map(|chunk| chunk.source.as_ref());
-    sources.any(|source| source.has_pod_label) && overlaps(list, receiver).any(alternate)
+    let have_one_sender = list.source.zip(receiver.source).is_some_and(|(own, other)| {
+        own.replica.iter().all(|(name, value)| other.replica.get(name).is_none_or(|of_other| of_other == value))
+    });
+    have_one_sender && receiver.is_of_thanos_receiver() && overlaps(list, receiver).any(alternate)
 }
 
 fn are_shares<'a>(first: &List<'a>, second: &List<'a>, is_strict: bool) -> bool {
@@ -166,6 +166,22 @@ pub(super) fn unite<'a>(lists: &mut SmallVec<[List<'a>; 4]>) {
     }
 }
 
+/// Gives a source without labels to the raw chunks of unknown origin that overlap those of a receiver of Thanos. The compactor has merged
+/// them from the blocks of Farview's receivers, so they may be the other shares.
+pub(super) fn label_merged(lists: &mut SmallVec<[List<'_>; 4]>) {
+    let mut unknown = (0..lists.len()).filter(|at| lists[*at].source.is_none() && lists[*at].resolution == 0);
+    let (Some(at), None) = (unknown.next(), unknown.next()) else { return };
+    let receivers = lists.iter().filter(|list| label_count(list) > Some(0) && list.is_of_thanos_receiver());
+    let times = Vec::from_iter(receivers.flat_map(|list| overlaps(&lists[at], list)).map(|(own, _)| own.mint));
+    if times.is_empty() {
+        return;
+    }
+    let (chunks, others) = lists[at].chunks.iter().copied().partition(|chunk| times.contains(&chunk.mint));
+    lists.push(List { chunks, ..List::new(Some(&MERGED), 0) });
+    lists[at].chunks = others;
+    lists.retain(|list| !list.chunks.is_empty());
+}
+
 /// Finds the chunks for which the same endpoint has others with fewer replica labels, and gives both the shorter of their scrape intervals.
 ///
 /// The compactor has merged these from the other shares of all senders. They may have the scrape times of another server, and are then not
@@ -176,7 +192,8 @@ pub(super) fn limit_intervals(lists: &mut [List<'_>]) {
     {
         let endpoint = |at: usize| lists[at].source.map(|source| &source.endpoint);
         let has_fewer = label_count(&lists[merged]).is_some_and(|count| Some(count) < label_count(&lists[share]));
-        if !has_fewer || endpoint(share) != endpoint(merged) {
+        let is_merged = lists[merged].source.is_some_and(|source| std::ptr::eq(source, &*MERGED));
+        if !has_fewer || !is_merged && endpoint(share) != endpoint(merged) {
             continue;
         }
         let mut limits = Vec::new();

@@ -791,3 +791,54 @@ fn two_servers_with_a_receiver_each_stay_replicas() {
     let pair = [("thanos-receive-0", server(120)), ("thanos-receive-1", server(4_567))];
     assert_eq!(times_of_copies(&pair), [server(120), server(120)]);
 }
+
+/// Returns a chunk with these times in ms. A source with the label `pod` is a receiver of Thanos.
+fn pushed(labels: Option<&[(&str, &str)]>, times: impl Iterator<Item = i64>) -> AggrChunk {
+    let times = Vec::from_iter(times);
+    let data = ChunkData::Raw(Chunk::encode_xor(&times, &vec![1.0; times.len()]));
+    let source = labels.map(|pairs| Labels::from_pairs(pairs.iter().copied())).map(|replica| {
+        Arc::new(Source { is_of_thanos_receiver: replica.get("pod").is_some(), replica, ..Source::default() })
+    });
+    AggrChunk { mint: times[0], maxt: times[times.len() - 1], data, source }
+}
+
+#[test]
+fn servers_with_a_receiver_each_stay_replicas_although_their_scrapes_are_late() {
+    for (jitter, offset) in [2, 10, 200].into_iter().flat_map(|jitter| [700, 4_000, 12_345].map(|at| (jitter, at))) {
+        let scrapes = |seed: u64, offset: i64| {
+            let delays = irregular_times(seed, 1).into_iter().map(move |time| time % (jitter + 1));
+            (0..80).zip(delays).map(move |(scrape, delay)| scrape * 30_000 + offset + delay)
+        };
+        let count = |offset: i64| {
+            let first = pushed(Some(&[("receive_replica", "0")]), scrapes(1, 0));
+            read(vec![first, pushed(Some(&[("receive_replica", "1")]), scrapes(2, offset))], "count_over_time").len()
+        };
+        assert_eq!([count(offset), count(15_000)], [80, 160], "{jitter} {offset}");
+    }
+}
+
+#[test]
+fn turns_with_a_receiver_of_thanos_are_united_after_a_merge_but_not_for_another_sender() {
+    let scrapes = |offset: i64| (0..40).map(move |scrape| scrape * 60_000 + offset);
+    for (labels, expected) in [(None, 80), (Some(&[("sender", "a")][..]), 80), (Some(&[("sender", "b")][..]), 40)] {
+        let of_thanos = pushed(Some(&[("pod", "host-a"), ("sender", "a")]), scrapes(0));
+        assert_eq!(read(vec![of_thanos, pushed(labels, scrapes(30_000))], "count_over_time").len(), expected);
+    }
+}
+
+#[test]
+fn windows_that_receivers_of_thanos_and_farview_have_divided_are_uncertain() {
+    let windows = |labels: &[(&str, &str)], offset: i64, value: f64| {
+        let all = samples(&Vec::from_iter((0..40).map(|scrape| (scrape * 60 + offset, value))));
+        let source = pushed(Some(labels), 0..1).source.unwrap();
+        let source = Some(Arc::new(Source { resolution: 300_000, ..Source::clone(&source) }));
+        let chunks = crate::downsample::downsample_raw(&all, 300_000).unwrap();
+        Vec::from_iter(chunks.into_iter().map(|chunk| AggrChunk { source: source.clone(), ..chunk }))
+    };
+    for (label, are_shares) in [("pod", true), ("replica", false)] {
+        let chunks = [windows(&[(label, "a")], 0, 1.0), windows(&[], 30, 2.0)].concat();
+        let sums = read(chunks.clone(), "sum_over_time");
+        assert_eq!(sums.windows.iter().all(|window| window.is_uncertain), are_shares);
+        assert_eq!(read(chunks, "max_over_time").values.contains(&2.0), are_shares);
+    }
+}

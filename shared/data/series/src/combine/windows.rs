@@ -32,6 +32,8 @@ pub(crate) struct Sources<'a> {
 struct Track<'a> {
     /// `None` if the replica is unknown, or if raw samples come from several.
     replica: Option<&'a Labels>,
+    /// See [`Source::is_of_thanos_receiver`](crate::Source::is_of_thanos_receiver).
+    is_of_thanos_receiver: bool,
     resolution: i64,
     columns: Columns,
     pieces: Vec<Piece>,
@@ -62,7 +64,8 @@ impl<'a> Sources<'a> {
             if number == tracks.len() {
                 tracks.push(Track { replica, resolution, ..Track::default() });
             }
-            let Track { columns, pieces, .. } = &mut tracks[number];
+            let Track { columns, pieces, is_of_thanos_receiver, .. } = &mut tracks[number];
+            *is_of_thanos_receiver |= chunk.source.as_ref().is_some_and(|source| source.is_of_thanos_receiver);
             let begin = columns.len();
             // The pieces have the counts. The sums tell late samples from copies.
             let values = if reading == Reading::Count && parts.sum.is_some() { Reading::Sum } else { reading };

@@ -30,7 +30,8 @@ impl ResolutionCheck {
         }
         let adds_samples = matches!(func.as_str(), "sum_over_time" | "count_over_time" | "avg_over_time");
         if adds_samples && samples.windows.iter().any(|window| window.is_uncertain) {
-            to.info(*span, format!("{func} is an estimate where late samples overlap a window of downsampled data"));
+            let cause = "late samples, or those of another receiver, overlap a window of downsampled data";
+            to.info(*span, format!("{func} is an estimate where {cause}"));
         }
         // A counter has uncertain windows only if it consists of deltas.
         if matches!(func.as_str(), "rate" | "irate" | "increase")

@@ -31,7 +31,7 @@ pub(super) fn read(mut batch: Cursor<'_>) -> Result<SmallVec<[Arc<Source>; 4]>, 
             replica: Labels::from_pairs(replica),
             resolution: source.resolution_millis,
             endpoint: source.endpoint,
-            has_pod_label: source.has_pod_label,
+            is_of_thanos_receiver: source.is_of_thanos_receiver,
         }));
     }
     Ok(sources)
@@ -106,6 +106,6 @@ fn message(source: &Source) -> FarviewSource {
         replica: source.replica.iter().map(label).collect(),
         resolution_millis: source.resolution,
         endpoint: source.endpoint.clone(),
-        has_pod_label: source.has_pod_label,
+        is_of_thanos_receiver: source.is_of_thanos_receiver,
     }
 }

@@ -32,7 +32,7 @@ fn arb_aggr_chunk() -> impl Strategy<Value = AggrChunk> {
         data,
         source: source.map(|(replica, resolution, endpoint)| {
             let replica = Labels::from_pairs([("replica", replica.to_string())].into_iter().take(replica.into()));
-            Arc::new(Source { has_pod_label: replica.len() == 1, replica, resolution, endpoint })
+            Arc::new(Source { is_of_thanos_receiver: replica.len() == 1, replica, resolution, endpoint })
         }),
     })
 }

@@ -40,7 +40,7 @@ pub struct Provenance {
     /// The deletions that were open when the import or backfill of its samples began. They do not apply to it.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "BTreeSet::is_empty")]
     pub exempt: BTreeSet<BlockId>,
-    /// Whether receivers of Thanos have written all of its samples.
+    /// Whether receivers of Thanos have stored some of its samples.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "std::ops::Not::not")]
     pub thanos_receiver: bool,
     /// The description of a roll-up.
@@ -126,7 +126,7 @@ impl Provenance {
             result: Some(id),
             edits: inputs.iter().flat_map(|meta| edits(meta)).collect(),
             deletions: all.iter().flat_map(|input| input.deletions.clone()).collect(),
-            thanos_receiver: !inputs.is_empty() && inputs.iter().all(|meta| is_of_thanos_receiver(meta)),
+            thanos_receiver: inputs.iter().any(|meta| is_of_thanos_receiver(meta)),
             ..Self::default()
         };
         let first = all.into_iter().next().unwrap_or_default();
@@ -175,8 +175,7 @@ pub fn is_filtered(meta: &BlockMeta) -> bool {
     has_field(meta, "filtered")
 }
 
-/// Returns whether the external labels of a block are those of a receiver of Thanos. A replica label among them then names its pod. In the blocks
-/// of Farview's receivers, such a label names the sender.
+/// Returns whether receivers of Thanos have stored some samples of a block.
 pub fn is_of_thanos_receiver(meta: &BlockMeta) -> bool {
     let Some(thanos) = &meta.thanos else { return false };
     if thanos.source.0 == "receive" {
@@ -215,7 +214,7 @@ mod tests {
             Provenance::derive(id(3), inputs, Operation::Merge).store(&mut meta);
             meta
         };
-        let all = [&thanos, &merged(&[&merged(&[&thanos])]), &farview, &merged(&[&thanos, &farview])];
+        let all = [&thanos, &merged(&[&merged(&[&thanos, &farview])]), &farview, &merged(&[&farview])];
         assert_eq!(all.map(is_of_thanos_receiver), [true, true, false, false]);
     }
 

@@ -52,7 +52,8 @@ impl Choice {
         // Usually, there is one source, or the replicas agree.
         let agrees =
             |piece: &Piece| (piece.span, piece.count) == (first.span, first.count) && piece.count >= piece.full;
-        if finer.is_empty() && coarse[1..].iter().all(agrees) {
+        let has_shares = may_have_shares(sources, coarse);
+        if finer.is_empty() && !has_shares && coarse[1..].iter().all(agrees) {
             return self.pieces.push(first);
         }
         let most = |pieces: &[Piece]| pieces.iter().map(|piece| piece.full).fold(0.0, f64::max);
@@ -73,8 +74,15 @@ impl Choice {
                 piece.span.maxt == end && own < full.max(count(&best) - 1.0) && !best.contains(piece)
             };
             self.outdated.extend(coarse.iter().filter(is_outdated).map(|piece| (piece.track, end)));
-            let may_lack_deltas = sources.has_deltas && has_repeated_replica(sources, finer, coarse);
+            let may_lack_deltas = sources.has_deltas && (has_shares || has_repeated_replica(sources, finer, coarse));
             best.iter_mut().for_each(|piece| piece.is_uncertain |= may_lack_deltas);
+        } else if has_shares && matches!(sources.reading, Reading::Min | Reading::Max) {
+            // Copies do not change an extreme.
+            let omitted =
+                Vec::from_iter(coarse.iter().filter(|piece| piece.count > 0.0 && !best.contains(piece)).copied());
+            best.extend(omitted);
+        } else if has_shares {
+            best.iter_mut().for_each(|piece| piece.is_uncertain = true);
         } else if count(&best) < full || full == 0.0 || has_repeated_replica(sources, finer, coarse) {
             add_late(sources, finer, coarse, full, &mut best);
         }
@@ -98,6 +106,17 @@ fn count(pieces: &[Piece]) -> f64 {
 fn has_repeated_replica(sources: &Sources<'_>, finer: &[Piece], coarse: &[Piece]) -> bool {
     let is_pair = |a: &Piece, b: &Piece| a.track != b.track && is_one_stream(sources, [a.track, b.track]);
     finer.iter().chain(coarse).any(|a| coarse.iter().any(|b| is_pair(a, b)))
+}
+
+/// Returns whether a receiver of Thanos and one of Farview have overlapping pieces of one sender. These are either copies or
+/// [shares](crate::combine::shares), and the aggregates do not show which.
+fn may_have_shares(sources: &Sources<'_>, coarse: &[Piece]) -> bool {
+    let lacks_label = |own: &Piece, other: &Piece| {
+        let Some(labels) = sources.tracks[own.track].replica.filter(|labels| !labels.is_empty()) else { return false };
+        sources.tracks[other.track].replica.is_none_or(|fewer| fewer.len() < labels.len() && labels.includes(fewer))
+    };
+    let mut of_thanos = coarse.iter().filter(|piece| sources.tracks[piece.track].is_of_thanos_receiver);
+    of_thanos.any(|own| coarse.iter().any(|other| other.span.overlaps(own.span) && lacks_label(own, other)))
 }
 
 /// Returns `seed` and all other pieces that can be added without an overlap.
