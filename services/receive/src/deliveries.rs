@@ -707,6 +707,22 @@ mod tests {
     }
 
     #[test]
+    fn an_agent_beside_one_with_other_jobs_is_late_before_a_minute_has_passed() {
+        let head = Head::new(0);
+        add(&head, "up", (0..=20 * MINUTE).step_by(15_000), 1.0);
+        add_series(&head, ["b", "far west", "up", "kubelet"], (0..=20 * MINUTE + 45_000).step_by(15_000), 1.0);
+        assert_eq!(announced(&deliveries(), &head, 20 * MINUTE + 45_000).unwrap().last_scrape, Some(20 * MINUTE));
+    }
+
+    #[test]
+    fn a_sender_is_steady_although_its_first_replica_has_stopped_early() {
+        let head = Head::new(0);
+        add(&head, "up", minutes(0..=14), 1.0);
+        add_series(&head, ["b", "far west", "up", "node"], minutes(1..=18), 1.0);
+        assert!(first_sender(&head, 20).is_steady);
+    }
+
+    #[test]
     fn a_target_whose_clock_is_ahead_hides_no_silence() {
         let head = Head::new(0);
         let deliveries = deliveries();

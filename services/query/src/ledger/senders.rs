@@ -24,6 +24,8 @@ const UNUSUAL_BY: i64 = 10_000;
 const EXPECTED_FOR: i64 = 36 * 3_600_000;
 /// Delay of a sender up to which the receivers have all series that have stopped with it, in ms.
 const IN_MEMORY_FOR: i64 = 45 * 60_000;
+/// Maximum time by which the last scrape of a sender can turn out to be earlier, in ms.
+const MAX_CORRECTION: i64 = 3 * 60_000;
 /// A name that only a selector for all metrics matches.
 const UNUSED_METRIC: &str = "?";
 
@@ -66,7 +68,9 @@ impl Sender {
         let interval = announced.iter().map(|info| info.interval).filter(|interval| *interval > 0).min();
         self.interval = interval.unwrap_or(self.interval);
         if self.last_scrape.is_some() || announced.iter().any(|info| info.is_steady) {
-            self.last_scrape = self.last_scrape.max(last_scrape);
+            // Receivers notice only afterwards that one of several agents has stopped. A larger step back means that they have lost series.
+            let is_correction = |last: &i64| self.last_scrape < Some(last.saturating_add(MAX_CORRECTION));
+            self.last_scrape = last_scrape.filter(is_correction).or(self.last_scrape);
         }
         // Its targets were removed. A series from before a restart of the sender may have no stale marker.
         let has_ended = last_end > self.last_scrape
@@ -303,6 +307,15 @@ mod tests {
             sender.update(&[&info], second * 1_000);
         }
         assert!(sender.is_delayed);
+    }
+
+    #[test]
+    fn receivers_can_correct_the_last_scrape_by_a_short_time() {
+        for (corrected, is_late) in [(98, true), (50, false)] {
+            let mut ledger = ledger(0);
+            assert!(!is_missing(&mut ledger, 100, Some([Some(100), None])));
+            assert_eq!(is_missing(&mut ledger, 100, Some([Some(corrected), None])), is_late);
+        }
     }
 
     #[test]

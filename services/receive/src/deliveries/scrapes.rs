@@ -21,7 +21,12 @@ fn end_of_agent(going: &[Target<'_>]) -> Option<i64> {
     let mut jobs = BTreeSet::new();
     newest.retain(|target| jobs.insert(target.job()));
     let last = newest.first()?.last();
-    let (running, rest) = newest.split_at(newest.partition_point(|target| last - target.last() <= MIN_PAUSE));
+    let is_running = |target: &&Target<'_>| {
+        let behind = last - target.last();
+        behind <= QUEUE_SPREAD
+            || behind <= MIN_PAUSE && interval_of(target).is_none_or(|interval| behind <= interval + QUEUE_SPREAD)
+    };
+    let (running, rest) = newest.split_at(newest.iter().take_while(is_running).count());
     let latest = rest.first()?;
     let end = latest.last();
     let is_overdue =
@@ -83,6 +88,8 @@ pub(super) fn describe(all: &[Target<'_>], now: i64) -> SenderInfo {
     let stuck_at = stuck_at(&going, now);
     // Jobs differ in their intervals. Each is judged by its oldest target.
     going.sort_by_key(Target::first);
+    // The oldest one may be that of a replica which has stopped before it was steady.
+    let running = going.iter().find(|target| last_scrape - target.last() <= MIN_PAUSE).and_then(Rhythm::of);
     let mut jobs = BTreeSet::new();
     going.retain(|target| jobs.len() < MAX_JOBS && jobs.insert(target.job()));
     // The targets may be the successors of steady ones, for example after the agent has got another replica label.
@@ -90,7 +97,7 @@ pub(super) fn describe(all: &[Target<'_>], now: i64) -> SenderInfo {
     let earlier = all.iter().filter(|target| target.first() < began && target.last() >= began - MIN_PAUSE);
     let predecessor = earlier.min_by_key(|target| target.first()).and_then(Rhythm::of);
     let all = Vec::from_iter(going.iter().filter_map(Rhythm::of));
-    info.is_steady = all.iter().chain(&predecessor).any(|one| one.is_steady);
+    info.is_steady = all.iter().chain(&predecessor).chain(&running).any(|one| one.is_steady);
     info.is_steady = info.is_steady || !all.is_empty() && going.iter().any(was_steady);
     info.backlog_after = stuck_at.filter(|_| info.is_steady);
     info.interval = all.iter().filter_map(|one| one.interval).min().unwrap_or(0);
