@@ -16,8 +16,12 @@ pub fn rank(value: f64, is_histogram: bool) -> (bool, bool, bool, i64) {
 /// Returns whether the third of four consecutive samples is a stale marker between scrapes of which none is missing. Such a marker comes
 /// from a sender that has stopped while another one continues the series. Each sample is a time and a value.
 pub fn interrupts(samples: [(i64, f64); 4]) -> bool {
-    let [earlier, previous, _, next] = samples.map(|(time, _)| i128::from(time));
+    let [earlier, previous, marker, next] = samples.map(|(time, _)| i128::from(time));
+    // A marker with the offset of the scrapes is one of them. Their distances can be longer if another receiver has some.
+    let offset = marker.rem_euclid(1_000);
+    let is_scrape = offset != 0 && [earlier, previous, next].iter().all(|time| time.rem_euclid(1_000) == offset);
     samples.map(|(_, value)| is_stale_nan(value)) == [false, false, true, false]
+        && !is_scrape
         && (next - previous) * 2 <= (previous - earlier) * 3
 }
 
@@ -27,6 +31,12 @@ mod tests {
     use farview_model::{STALE_NAN_BITS, Samples, TimeRange};
 
     const STALE: f64 = f64::from_bits(STALE_NAN_BITS);
+
+    #[test]
+    fn a_failed_scrape_stays_in_a_share_of_the_scrapes() {
+        let interrupts = |marker: i64| super::interrupts([(123, 1.0), (150_123, 1.0), (marker, STALE), (330_123, 1.0)]);
+        assert_eq!([210_123, 210_456].map(interrupts), [false, true]);
+    }
 
     fn merged(lists: [&[(i64, f64)]; 2]) -> String {
         let pack = |list: &[(i64, f64)]| {

@@ -10,7 +10,7 @@
 use super::lane::median_distance;
 use super::list::List;
 use super::nearby::phase_difference;
-use super::pairs::{JITTER, have_same_scrapes, overlaps, samples};
+use super::pairs::{have_same_scrapes, overlaps, samples};
 use crate::{AggrChunk, Source};
 use smallvec::SmallVec;
 
@@ -87,7 +87,7 @@ fn are_scraped_apart((first, second): (&AggrChunk, &AggrChunk)) -> bool {
     let difference = offset(first).zip(offset(second)).map(|(a, b)| phase_difference(a - b, 1_000));
     let are_beside = || Scrapes::of(first).zip(Scrapes::of(second)).is_some_and(|(a, b)| a.are_beside(&b));
     match difference {
-        Some(difference) if difference > JITTER => true,
+        Some(difference) if difference > ALIGNED_WITHIN => true,
         Some(0) if have_same_scrapes(first, second) => false,
         _ => are_beside(),
     }
