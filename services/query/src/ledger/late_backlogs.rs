@@ -24,7 +24,9 @@ impl Ledger {
         for sender in &self.late_backlogs {
             let times = sender.late_backlogs.iter().copied().filter(|times| times.overlaps(criteria.range));
             if let Some(times) = times.reduce(TimeRange::union).filter(|_| self.may_depend_on(sender, criteria)) {
-                found.entry(&sender.name).and_modify(|all| *all = all.union(times)).or_insert(times);
+                let tenant = sender.labels.only(|name| self.tenant_label.as_deref() == Some(name));
+                let name = if criteria.may_match(&tenant) { &sender.name } else { "of another tenant" };
+                found.entry(name).and_modify(|all| *all = all.union(times)).or_insert(times);
             }
         }
         found.into_iter().take(MAX_NOTICES).map(|(name, times)| notice::late_backlog(name, times)).collect()
@@ -46,7 +48,6 @@ impl Ledger {
             return true;
         }
         let excluded = sender.labels.only(|name| !criteria.may_match(&sender.labels.only(|own| own == name)));
-        let is_other_tenant = self.tenant_label.as_ref().is_some_and(|name| excluded.get(name).is_some());
         let is_selected =
             |other: &Labels| excluded.iter().all(|(name, _)| other.get(name).is_some()) && criteria.may_match(other);
         // Rulers announce their waiting results as senders with a metric name.
@@ -54,9 +55,7 @@ impl Ledger {
             self.senders.values().map(|other| &other.labels).filter(|labels| labels.get(METRIC_NAME).is_none());
         let sidecars = self.records().filter(|record| record.role() == Role::Sidecar);
         let mut rulers = self.records().flat_map(|record| &record.rules).map(|rules| &rules.labels);
-        !is_other_tenant
-            && (rulers.any(is_selected)
-                || !senders.chain(sidecars.flat_map(|record| record.data.keys())).any(is_selected))
+        rulers.any(is_selected) || !senders.chain(sidecars.flat_map(|record| record.data.keys())).any(is_selected)
     }
 }
 
@@ -98,6 +97,10 @@ mod tests {
             let found = ledger.late_backlogs(&EndpointCriteria { matchers: &matchers, range, ..EndpointCriteria::ALL });
             assert_eq!(found.iter().any(Notice::is_hint), is_reported, "{metric} {cluster} {since}");
         }
+        ledger.tenant_label = Some("cluster".to_owned());
+        let matchers = [Matcher::equal(METRIC_NAME, "job:up:sum"), Matcher::equal("cluster", "global")];
+        let found = ledger.late_backlogs(&EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL });
+        assert!(found[0].text.starts_with("the sender of another tenant has"), "{found:?}");
         assert!(ledger.late_senders(&EndpointCriteria::ALL, now).is_empty());
     }
 }
