@@ -94,8 +94,20 @@ fn key(id: &SeriesId) -> u64 {
 }
 
 impl Writes {
+    /// Records samples in `range` of a series that do not belong to the writes which were acknowledged after the time `acknowledged`.
+    ///
+    /// Those writes may have been added first, for example while a member loads its series. Their samples up to the end of `range` are
+    /// then late ones, and must not hide these.
+    pub(crate) fn reveal(&mut self, acknowledged: i64, id: &SeriesId, range: TimeRange) {
+        let hides = |other: &&mut Added| other.write.acknowledged > acknowledged && other.range.mint <= range.maxt;
+        for (_, after) in self.0.iter_mut().filter(hides).filter_map(|other| other.series.get_mut(&key(id))) {
+            *after = range.maxt.max(*after);
+        }
+    }
+
     /// Records samples in `range` of a series whose last sample was at the time `last`.
     pub(crate) fn add(&mut self, write: &Arc<Write>, id: &SeriesId, mut last: i64, range: TimeRange) {
+        self.reveal(write.acknowledged, id, range);
         if range.mint <= last {
             // A later request of the sender may have arrived first, from another writer.
             let later = self.0.iter().filter(|other| other.write.acknowledged >= write.acknowledged);
@@ -139,13 +151,17 @@ mod tests {
     use crate::{Head, View, Write, point};
     use farview_model::{Labels, Samples, Slots, TimeRange};
 
-    fn add(head: &Head, acknowledged: i64, added: i64, times: std::ops::Range<i64>) {
+    fn records(times: std::ops::Range<i64>) -> Vec<u8> {
         let mut records = RecordWriter::new(&Labels::empty());
         let mut points = Vec::new();
         times.for_each(|time| point::put_sample(&mut points, time, 0, 1.0));
         records.series(&key(&Labels::from_pairs([("a", "1")])), &points);
+        records.finish()
+    }
+
+    fn add(head: &Head, acknowledged: i64, added: i64, times: std::ops::Range<i64>) {
         let write = Write::new(acknowledged);
-        head.add_write(0, &records.finish(), Slots::ALL, Some(&write)).unwrap();
+        head.add_write(0, &records(times), Slots::ALL, Some(&write)).unwrap();
         write.finish(added);
     }
 
@@ -167,6 +183,20 @@ mod tests {
             add(&head, acknowledged, acknowledged, times);
         }
         assert_eq!([12_999, 13_000].map(|began| count(&head, began, false)), [20, 60]);
+    }
+
+    #[test]
+    fn a_write_with_late_samples_hides_no_earlier_write_that_is_added_after_it() {
+        for is_loaded in [false, true] {
+            let head = Head::new(0);
+            add(&head, 20_000, 20_000, 0..20);
+            if is_loaded {
+                head.add(0, &records(20..40), Slots::ALL).unwrap();
+            } else {
+                add(&head, 15_000, 20_000, 20..40);
+            }
+            assert_eq!(count(&head, 20_000, false), 40);
+        }
     }
 
     #[test]

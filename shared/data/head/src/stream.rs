@@ -160,8 +160,9 @@ impl Content {
         self.bytes += series.run_bytes();
         let range = range?;
         self.changes.add(range);
-        if let Some(write) = write {
-            self.writes.add(write, &id, last, range);
+        match write {
+            Some(write) => self.writes.add(write, &id, last, range),
+            None => self.writes.reveal(i64::MIN, &id, range),
         }
         Ok(())
     }
