@@ -43,6 +43,7 @@ mod simulation;
 mod status;
 mod stepped;
 mod storage;
+mod streams;
 #[cfg(test)]
 mod testing;
 mod tools;

@@ -3,6 +3,7 @@
 use crate::group::{DAY, FORTNIGHT, GroupKey, Groups, HOUR, LabelMap, Unit, labels, range_end, show};
 use crate::overlap::{are_strangers, clusters, end_of, overlaps, share_sources};
 use crate::retention::Retention;
+use crate::streams::Streams;
 use farview_block::inventory::provenance::Removed;
 use farview_block::rollups::Description;
 use farview_block::{BlockId, BlockMeta, FetchedBlock, is_filtered};
@@ -208,22 +209,18 @@ impl Planner<'_> {
         if let Some(choice) = &self.rules.choice {
             return Compactions { plans: choice.plans(key, group, self.aside), ..Compactions::default() };
         }
-        // Replicas are merged before downsampling. Downsampled blocks of different replicas stay apart.
-        let mut streams: BTreeMap<&LabelMap, Vec<&FetchedBlock>> = BTreeMap::new();
+        let streams = Streams::new(self.groups, key);
+        let mut by_stream: BTreeMap<&LabelMap, Vec<&FetchedBlock>> = BTreeMap::new();
+        let mut newest: BTreeMap<&LabelMap, i64> = BTreeMap::new();
         for block in group.blocks.iter().filter(|block| !self.is_future(block)) {
-            let labels = if key.resolution == 0 { &key.labels } else { labels(&block.meta) };
-            streams.entry(labels).or_default().push(block);
+            by_stream.entry(streams.of(block)).or_default().push(block);
+            let start = newest.entry(labels(&block.meta)).or_insert(i64::MIN);
+            *start = block.meta.min_time.max(*start);
         }
         let mut found = Compactions::default();
         let awaited = &self.awaited_windows(key);
-        for (labels, blocks) in streams {
-            let mut newest: BTreeMap<&LabelMap, i64> = BTreeMap::new();
-            for block in &blocks {
-                let start = newest.entry(crate::group::labels(&block.meta)).or_insert(i64::MIN);
-                *start = block.meta.min_time.max(*start);
-            }
-            let stream = Stream { labels, key, blocks, newest, awaited, planner: *self };
-            stream.plan(&mut found);
+        for (labels, blocks) in by_stream {
+            Stream { labels, key, blocks, newest: &newest, awaited, planner: *self }.plan(&mut found);
         }
         found
     }
@@ -235,8 +232,8 @@ struct Stream<'a> {
     labels: &'a LabelMap,
     key: &'a GroupKey,
     blocks: Vec<&'a FetchedBlock>,
-    /// Start time of the newest block of each replica, ms.
-    newest: BTreeMap<&'a LabelMap, i64>,
+    /// Start time of the newest block of each replica in the group, ms.
+    newest: &'a BTreeMap<&'a LabelMap, i64>,
     /// Windows to which downsampling is going to add blocks.
     awaited: &'a BTreeSet<i64>,
     planner: Planner<'a>,
@@ -244,7 +241,8 @@ struct Stream<'a> {
 
 impl Stream<'_> {
     fn plan(&self, found: &mut Compactions) {
-        let Some(newest) = self.blocks.iter().map(|block| block.meta.min_time).max() else { return };
+        // The later blocks of a replica may belong to another stream of the group.
+        let Some(newest) = self.newest.values().copied().max() else { return };
         let first = found.plans.len();
         let mut taken = BTreeSet::new();
         let mergeable = self

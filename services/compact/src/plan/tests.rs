@@ -225,3 +225,25 @@ fn extensions_that_all_inputs_have_are_kept() {
     assert!(both["tenant"] == "a" && both["part"].is_null(), "{both}");
     assert!(extensions(vec![input(1), block(2, 0, HOUR, &[2])])["tenant"].is_null());
 }
+
+#[test]
+fn senders_are_not_merged_in_a_fortnight_with_samples_of_thanos_receivers() {
+    let received = |number: u32, start: i64, source: u32, label: (&str, &str)| {
+        let block = labelled(number, start, start + 2 * HOUR, &[source], &[("tenant_id", "t"), label]);
+        change(block, |meta| meta.thanos.as_mut().unwrap().source.0 = "receive".to_owned())
+    };
+    let starts = [0, 2 * HOUR, FORTNIGHT, FORTNIGHT + 8 * HOUR];
+    let sender = |first: u32, name: &'static str| {
+        starts.into_iter().zip(first..).map(move |(start, n)| received(n, start, n + 100, ("sender", name)))
+    };
+    let of_thanos = received(1, 0, 1, ("pod", "0"));
+    let blocks = Vec::from_iter(sender(10, "a").chain(sender(20, "b")).chain([of_thanos]));
+    for names in [&["sender"][..], &["sender", "pod"]] {
+        let rules = Rules { replica_labels: names.iter().map(|name| (*name).to_owned()).collect(), ..rules() };
+        let groups = groups(&blocks, &rules.replica_labels);
+        let planner = planner(&groups, &rules, 15 * DAY);
+        let found = groups.keys().flat_map(|key| planner.compactions(key).plans);
+        let found = Vec::from_iter(found.map(|plan| (plan.ids(), plan.labels.contains_key("sender"))));
+        assert_eq!(found, [(ids([12, 22]), false), (ids([10, 11]), true), (ids([20, 21]), true)]);
+    }
+}

@@ -60,7 +60,6 @@ pub(crate) fn combine_chunks(
     if let [first, ..] = lists
         && out.is_empty()
         && first.limits.is_empty()
-        && lists.iter().all(|list| list.final_markers.is_empty())
         && let Some(ends) = read_floats(first, out)?
     {
         let is_filled = match &lists[1..] {

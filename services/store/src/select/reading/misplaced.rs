@@ -38,7 +38,7 @@ pub(super) async fn read(
                     replica,
                     resolution: block.resolution,
                     endpoint: request.source_name(block),
-                    ..Source::default()
+                    is_of_thanos_receiver: block.is_of_thanos_receiver,
                 })
             });
             one.chunks.iter_mut().for_each(|chunk| chunk.source.clone_from(&source));

@@ -128,8 +128,7 @@ impl Filling<'_, '_> {
             }
             self.fill(number + 1, Window { from, to: to.min(t - 1) })?;
             from = from.max(t);
-            let is_final = self.lanes[number].final_markers.iter().any(|times| times.contains(t));
-            if is_final || !self.has_current_sample(number + 1, t, last)? {
+            if !self.has_current_sample(number + 1, t, last)? {
                 self.append_run(number, position.at..position.at + 1);
                 from = from.max(t + 1);
             }

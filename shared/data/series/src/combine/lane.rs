@@ -28,8 +28,6 @@ pub(crate) struct Lane<'a> {
     pub(super) has_shares: bool,
     /// See [`List::limits`](super::list::List::limits).
     pub(super) limits: Vec<(TimeRange, i64)>,
-    /// See [`List::final_markers`](super::list::List::final_markers).
-    pub(super) final_markers: Vec<TimeRange>,
 }
 
 /// A chunk, or several overlapping ones. Segments do not overlap.
@@ -84,7 +82,6 @@ impl<'a> Lane<'a> {
             decode_partially: false,
             has_shares: false,
             limits: Vec::new(),
-            final_markers: Vec::new(),
         }
     }
 

@@ -25,8 +25,6 @@ pub(crate) struct List<'a> {
     pub(super) limits: Vec<(TimeRange, i64)>,
     /// Whether it overlaps such a share with gaps. It is then the more complete one, and comes first.
     pub(super) is_merged: bool,
-    /// The times at which its stale markers count although another source has a recent sample.
-    pub(super) final_markers: Vec<TimeRange>,
     /// The scrape times of chunks of unknown origin, if replicas have to be distinguished by them.
     pub(super) schedule: Option<Schedule>,
 }
@@ -42,7 +40,6 @@ impl<'a> List<'a> {
             has_shares: false,
             limits: Vec::new(),
             is_merged: false,
-            final_markers: Vec::new(),
             schedule: None,
         }
     }
@@ -52,7 +49,6 @@ impl<'a> List<'a> {
         let mut lane = Lane::of_chunks(&self.chunks, Reading::Average, default_interval);
         lane.has_shares = self.has_shares;
         lane.limits.clone_from(&self.limits);
-        lane.final_markers.clone_from(&self.final_markers);
         lane
     }
 

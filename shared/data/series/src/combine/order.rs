@@ -35,7 +35,6 @@ pub(crate) fn lists<'a>(chunks: impl Iterator<Item = &'a AggrChunk>) -> SmallVec
         shares::label_merged(&mut lists);
         shares::limit_intervals(&mut lists);
         shares::unite(&mut lists);
-        shares::keep_merged_markers(&mut lists);
         sort(&mut lists);
     }
     lists

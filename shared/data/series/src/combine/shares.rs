@@ -182,18 +182,6 @@ pub(super) fn label_merged(lists: &mut SmallVec<[List<'_>; 4]>) {
     lists.retain(|list| !list.chunks.is_empty());
 }
 
-/// Lets the stale markers of merged chunks end a series beside the shares of Thanos. The compactor keeps one marker for a pair of senders, so
-/// the share of the other sender stops without one.
-pub(super) fn keep_merged_markers(lists: &mut [List<'_>]) {
-    if lists.iter().any(|list| label_count(list) > Some(0) && list.is_of_thanos_receiver()) {
-        for list in lists {
-            let merged =
-                list.chunks.iter().filter(|chunk| chunk.source.as_ref().is_none_or(|own| own.replica.is_empty()));
-            list.final_markers = merged.map(|chunk| chunk.range()).collect();
-        }
-    }
-}
-
 /// Finds the chunks for which the same endpoint has others with fewer replica labels, and gives both the shorter of their scrape intervals.
 ///
 /// The compactor has merged these from the other shares of all senders. They may have the scrape times of another server, and are then not

@@ -842,13 +842,3 @@ fn windows_that_receivers_of_thanos_and_farview_have_divided_are_uncertain() {
         assert_eq!(read(chunks, "max_over_time").values.contains(&2.0), are_shares);
     }
 }
-
-#[test]
-fn the_merged_marker_of_a_pair_ends_the_shares_of_thanos() {
-    let share = |sender: &str, offset: i64, scrapes: i64| {
-        pushed(Some(&[("pod", "0"), ("sender", sender)]), (0..scrapes).map(|scrape| scrape * 30_000 + offset))
-    };
-    let merged = chunk(&[(840, 1.0), (870, 1.0), (900, MARKER)], source("", 0));
-    let got = pairs(&read(vec![share("a", 0, 28), share("b", 11_000, 30), merged], ""));
-    assert!(got.last().is_some_and(|(t, value)| *t == 900 && value.is_nan()), "{got:?}");
-}
