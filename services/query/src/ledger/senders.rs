@@ -3,8 +3,9 @@
 //! Each receiver announces what the series in its slots show. The ledger takes the furthest progress, and remembers a steady sender after
 //! its series have left the receivers.
 //!
-//! A delay of under a minute causes no warning. But `rate(x[1m])` is empty by then, and would end an alert. A delay that is unusual for a
-//! sender is therefore reported at once as an info, which rulers treat as missing data.
+//! A delay of under a minute causes no warning. But `rate(x[1m])` is empty by then, and would end an alert. A scrape that takes longer to
+//! arrive than those before it is therefore reported at once as an info, which rulers treat as missing data. The measure is the shortest
+//! delay of the last minutes, so a link that stalls again and again is reported each time.
 
 use super::{EndpointCriteria, Ledger, Missing};
 use farview_model::time::{rfc3339_seconds, unix_millis};
@@ -18,7 +19,7 @@ use std::time::{Duration, SystemTime};
 const NORMAL_DELAY: i64 = 60_000;
 /// A sender that was behind has caught up at this delay beyond its scrape interval, or after [`NORMAL_DELAY`]. In ms.
 const CAUGHT_UP_AT: i64 = 15_000;
-/// A delay is unusual if it exceeds the longest one of an earlier minute by this time, in ms.
+/// A delay is unusual if it exceeds the shortest one of the last minutes by this time, in ms.
 const UNUSUAL_BY: i64 = 10_000;
 /// Time after which a silent sender is forgotten, in ms. By default, rulers make up missed evaluations for this time.
 const EXPECTED_FOR: i64 = 36 * 3_600_000;
@@ -47,9 +48,9 @@ pub(super) struct Sender {
     /// See [`SenderInfo::is_backlog_new`].
     #[serde(skip)]
     is_backlog_new: bool,
-    /// The start of the current minute, and the longest delays in the last three minutes. The current one is the last.
+    /// The start of the current minute, and the shortest ages of its last scrape in the last three minutes. The current one is the last.
     #[serde(skip)]
-    delays: Option<(i64, [i64; 3])>,
+    ages: Option<(i64, [i64; 3])>,
     /// Whether its delay was unusual at the last announcement.
     #[serde(skip)]
     is_delayed: bool,
@@ -88,8 +89,7 @@ impl Sender {
         if is_known || self.behind(now).is_none() && !self.is_delayed {
             self.other_labels.clear();
         }
-        let owned = |labels: &Labels| labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        self.other_labels.extend(others.into_iter().map(owned));
+        self.other_labels.extend(others.into_iter().map(Labels::to_map));
     }
 
     fn delay(&self, now: i64) -> i64 {
@@ -98,20 +98,16 @@ impl Sender {
 
     /// Returns whether the current delay is unusual.
     fn record_delay(&mut self, now: i64) -> bool {
-        let delay = self.delay(now).max(0);
-        // The delay of an outage must not become the usual one.
-        let usual = if self.behind(now).is_some() { 0 } else { delay };
-        let (began, longest) = self.delays.get_or_insert((now, [usual; 3]));
+        let Some(last) = self.last_scrape else { return false };
+        let age = now.saturating_sub(last).max(0);
+        let (began, shortest) = self.ages.get_or_insert((now, [age; 3]));
         if !(0..NORMAL_DELAY).contains(&(now - *began)) {
             *began = now;
-            *longest = [longest[1], longest[2], 0];
+            *shortest = [shortest[1], shortest[2], age];
         }
-        longest[2] = longest[2].max(usual);
-        // A restart of the sender has left a gap. Its samples were not late.
-        if self.backlog_after.is_some() && self.is_backlog_new {
-            *longest = [longest[0]; 3];
-        }
-        delay > longest[0] + UNUSUAL_BY
+        shortest[2] = shortest[2].min(age);
+        let usual = shortest.iter().copied().fold(age, i64::min);
+        self.delay(now) > usual.saturating_add(UNUSUAL_BY)
     }
 
     fn last_arrival(&self) -> Option<(i64, String)> {
@@ -149,7 +145,7 @@ impl Ledger {
         let all = self.present.values().flat_map(|(record, info)| self.unreplicated(record, &info.senders));
         let (late, current): (Vec<_>, Vec<_>) = all.partition(|info| !info.late_backlogs.is_empty());
         self.late_backlogs = late.into_iter().cloned().collect();
-        self.late_backlogs.sort_by(|a, b| a.name.cmp(&b.name));
+        self.late_backlogs.sort_by(|a, b| (&a.name, &a.labels).cmp(&(&b.name, &b.labels)));
         self.late_backlogs.dedup();
         for info in current.into_iter().filter(|_| !self.expect_for.is_zero()) {
             announced.entry(&info.name).or_default().push(info);
@@ -343,7 +339,7 @@ mod tests {
 
     #[test]
     fn a_delay_of_under_a_minute_is_reported_only_if_it_is_unusual() {
-        for (usual, batch) in [(0, 5), (40, 5), (0, 60)] {
+        for (usual, batch) in [(0, 5), (40, 5), (40, 15)] {
             let mut sender = Sender::default();
             let mut is_delayed = |second: i64, last: i64| {
                 let last_scrape = Some((last - last % batch - usual) * 1_000);
@@ -352,9 +348,20 @@ mod tests {
                 sender.is_delayed || sender.behind(second * 1_000).is_some()
             };
             let reported = Vec::from_iter((600..=1_200).step_by(5).filter(|second| is_delayed(*second, *second)));
-            assert!(reported.iter().all(|second| *second < 720), "{usual} {batch}: {reported:?}");
+            assert!(reported.is_empty(), "{usual} {batch}: {reported:?}");
             let silence = Vec::from_iter((5..300).step_by(5).filter(|seconds| !is_delayed(1_200 + seconds, 1_200)));
-            assert!(silence.iter().all(|seconds| *seconds <= 25.max(batch + 5)), "{usual} {batch}: {silence:?}");
+            assert!(silence.iter().all(|seconds| *seconds <= 25), "{usual} {batch}: {silence:?}");
+        }
+    }
+
+    #[test]
+    fn each_stall_of_a_link_is_reported() {
+        let mut sender = Sender::default();
+        for second in 0..3_600 {
+            let last_scrape = Some((second - second % 45) * 1_000);
+            let info = SenderInfo { last_scrape, interval: 15_000, is_steady: true, ..SenderInfo::default() };
+            sender.update(&[&info], second * 1_000);
+            assert_eq!(sender.is_delayed, second % 45 > 25, "{second}");
         }
     }
 }

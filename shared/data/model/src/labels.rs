@@ -126,6 +126,11 @@ impl Labels {
         self.get(METRIC_NAME).unwrap_or("")
     }
 
+    /// Returns a copy of the names and values.
+    pub fn to_map(&self) -> std::collections::BTreeMap<String, String> {
+        self.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    }
+
     /// Returns whether the set has no labels.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
