@@ -203,6 +203,8 @@ impl Deliveries {
         }
         drop(backlogs);
         let results = streams.iter().flat_map(|stream| rulers::waiting_results(stream, slots, now)).take(MAX_SENDERS);
+        let results = Vec::from_iter(results);
+        results.iter().for_each(|info| self.late.note_result(info.labels.metric_name()));
         *self.announced.lock() = (senders.into_values().chain(results).collect(), slots);
     }
 

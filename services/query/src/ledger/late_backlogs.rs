@@ -21,7 +21,7 @@ impl Ledger {
             return Vec::new();
         }
         let mut found: BTreeMap<&str, TimeRange> = BTreeMap::new();
-        for sender in &self.late_backlogs {
+        for sender in self.late_backlogs.iter().filter(|info| info.labels.get(METRIC_NAME).is_none()) {
             let times = sender.late_backlogs.iter().copied().filter(|times| times.overlaps(criteria.range));
             if let Some(times) = times.reduce(TimeRange::union).filter(|_| self.may_depend_on(sender, criteria)) {
                 let tenant = sender.labels.only(|name| self.tenant_label.as_deref() == Some(name));
@@ -32,10 +32,13 @@ impl Ledger {
         found.into_iter().take(MAX_NOTICES).map(|(name, times)| notice::late_backlog(name, times)).collect()
     }
 
-    /// Reports whether a request can select results of rules. Those of unknown or removed rules are recognised by a colon in their name.
+    /// Reports whether a request can select results of rules. Those of unknown or removed rules have a colon in their name, or the receivers
+    /// announce that name.
     fn may_select_results(&self, criteria: &EndpointCriteria<'_>) -> bool {
         let mut of_name = criteria.matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME);
-        let mut names = self.records().flat_map(|record| &record.rules).flat_map(|rules| &rules.names);
+        let of_rulers = self.records().flat_map(|record| &record.rules).flat_map(|rules| &rules.names);
+        let of_receivers = self.late_backlogs.iter().filter_map(|info| info.labels.get(METRIC_NAME));
+        let mut names = of_rulers.map(String::as_str).chain(of_receivers);
         !criteria.matchers.is_empty()
             && (criteria.matches_metric(ALERTS)
                 || of_name.any(|matcher| matcher.value().contains(':'))
@@ -77,6 +80,11 @@ mod tests {
         };
         let senders = vec![
             SenderInfo { late_backlogs: vec![TimeRange::new(10, 20)], ..named("west") },
+            SenderInfo {
+                labels: Labels::from_pairs([(METRIC_NAME, "targets_up")]),
+                late_backlogs: vec![TimeRange::ALL],
+                ..SenderInfo::default()
+            },
             SenderInfo { last_scrape: Some(1_000_000_000), is_steady: true, ..named("east") },
         ];
         let info = EndpointInfo { component: "receive".to_owned(), senders, ..EndpointInfo::default() };
@@ -88,6 +96,8 @@ mod tests {
             ("job:up:sum", "west", 15, true),
             ("job:up:sum", "global", 15, true),
             ("ALERTS", "west", 15, true),
+            ("targets_up", "west", 15, true),
+            ("targets_up", "west", 21, false),
             ("up", "west", 15, false),
             ("job:up:sum", "east", 15, false),
             ("job:up:sum", "west", 21, false),

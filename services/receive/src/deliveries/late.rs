@@ -6,13 +6,15 @@
 //! For example, `up` has a gap from 12:00 to 12:30, and rules fill their series at 12:31. The samples of 12:10 arrive at 12:40. The results
 //! from 12:00 to 12:40 may lack them.
 //!
+//! Query services recognise the results of a ruler that is not their endpoint by a colon in the name. The names without one are kept here.
+//!
 //! The members keep their findings in one object of the bucket. Each adds its own ones to it, until the object has them all.
 //!
 //! The invariant: the times of a late backlog are never forgotten. Beyond a limit, they are joined with those of the next one.
 
 use super::targets::Target;
 use farview_journal::LATE_BACKLOGS;
-use farview_model::{Labels, TimeRange};
+use farview_model::{Labels, METRIC_NAME, TimeRange};
 use farview_objstore::{Bucket, BucketError};
 use farview_storeapi::{SenderInfo, notice};
 use parking_lot::Mutex;
@@ -27,6 +29,10 @@ const REPORTED_FOR: i64 = 3 * 3_600_000;
 const MAX_SENDERS: usize = 1_000;
 /// Maximum number of gaps, and of late backlogs, of a sender.
 const MAX_TIMES: usize = 64;
+/// Maximum number of metric names in the entry [`RESULTS`].
+const MAX_RESULTS: usize = 2_000;
+/// The name of the entry for the results of rules. The name of each sender contains `@`.
+const RESULTS: &str = "results";
 /// Maximum size of the object, in bytes.
 const MAX_BYTES: u64 = 64 << 20;
 
@@ -59,6 +65,9 @@ struct Sender {
     gaps: Vec<Missed>,
     /// For each late backlog, the time of the scrape before it and the time of its arrival, in ms.
     late: Vec<(i64, i64)>,
+    /// In the entry [`RESULTS`], the metrics for which a ruler has waited.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    metrics: BTreeSet<String>,
 }
 
 impl Sender {
@@ -96,15 +105,12 @@ fn add(all: &mut Senders, others: Senders, now: i64) {
         own.other_labels.extend(other.other_labels);
         own.gaps.extend(other.gaps);
         own.late.extend(other.late);
+        own.metrics.extend(other.metrics);
     }
     all.retain(|_, sender| {
         sender.normalize(now);
-        !sender.gaps.is_empty() || !sender.late.is_empty()
+        !sender.gaps.is_empty() || !sender.late.is_empty() || !sender.metrics.is_empty()
     });
-}
-
-fn to_map(labels: &Labels) -> BTreeMap<String, String> {
-    labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 #[derive(Default)]
@@ -125,8 +131,8 @@ impl LateBacklogs {
             return;
         }
         gaps.iter_mut().for_each(|gap| gap.arrived = gap.count_arrived(targets.iter()));
-        let labels = to_map(&sender.labels);
-        let other_labels = sender.other_labels.iter().map(to_map).collect();
+        let labels = sender.labels.to_map();
+        let other_labels = sender.other_labels.iter().map(Labels::to_map).collect();
         let mut state = self.0.lock();
         let others = state.senders.iter().filter(|(name, other)| **name != sender.name && !other.gaps.is_empty());
         if others.count() >= MAX_SENDERS {
@@ -136,7 +142,7 @@ impl LateBacklogs {
             );
             return;
         }
-        let new = Sender { labels, other_labels, gaps, late: Vec::new() };
+        let new = Sender { labels, other_labels, gaps, ..Sender::default() };
         add(&mut state.senders, Senders::from([(sender.name.clone(), new)]), now);
         state.is_stored = false;
     }
@@ -162,7 +168,20 @@ impl LateBacklogs {
         sender.normalize(now);
     }
 
-    /// Returns the senders with late backlogs, for query services.
+    /// Records that a ruler waits for the data of a metric, which it may later store without a backlog.
+    pub(super) fn note_result(&self, metric: &str) {
+        if metric.contains(':') {
+            return;
+        }
+        let State { senders, is_stored } = &mut *self.0.lock();
+        let metrics = &mut senders.entry(RESULTS.to_owned()).or_default().metrics;
+        if metrics.len() < MAX_RESULTS && metrics.insert(metric.to_owned()) {
+            *is_stored = false;
+        }
+    }
+
+    /// Returns the senders with late backlogs, for query services. If there are any, each metric of [`RESULTS`] follows as a sender with
+    /// only this name as its label.
     pub(crate) fn announced(&self) -> Vec<SenderInfo> {
         let describe = |(name, sender): (&String, &Sender)| SenderInfo {
             name: name.clone(),
@@ -171,7 +190,17 @@ impl LateBacklogs {
             late_backlogs: sender.times().collect(),
             ..SenderInfo::default()
         };
-        self.0.lock().senders.iter().filter(|(_, sender)| !sender.late.is_empty()).map(describe).collect()
+        let result = |metric: &String| SenderInfo {
+            name: RESULTS.to_owned(),
+            labels: Labels::from_pairs([(METRIC_NAME, metric)]),
+            late_backlogs: vec![TimeRange::ALL],
+            ..SenderInfo::default()
+        };
+        let senders = &self.0.lock().senders;
+        let mut all = Vec::from_iter(senders.iter().filter(|(_, sender)| !sender.late.is_empty()).map(describe));
+        let results = senders.get(RESULTS).filter(|_| !all.is_empty());
+        all.extend(results.into_iter().flat_map(|results| &results.metrics).map(result));
+        all
     }
 
     /// Describes the late backlogs of the last hours, for the doctor. `now` is in ms.
@@ -229,5 +258,16 @@ mod tests {
         assert_eq!(all, once);
         assert_eq!(all["west"].late.len(), MAX_TIMES);
         assert!(late.iter().all(|(from, _)| all["west"].times().any(|times| times.contains(*from))));
+    }
+
+    #[test]
+    fn results_without_a_colon_are_announced_only_beside_a_late_backlog() {
+        let backlogs = LateBacklogs::default();
+        ["job:up:sum", "targets_up"].into_iter().for_each(|metric| backlogs.note_result(metric));
+        assert_eq!(backlogs.announced(), []);
+        let found = Senders::from([("west".to_owned(), Sender { late: vec![(0, 5)], ..Sender::default() })]);
+        add(&mut backlogs.0.lock().senders, found, 0);
+        let announced = backlogs.announced();
+        assert_eq!(Vec::from_iter(announced.iter().map(|info| info.labels.metric_name())), ["", "targets_up"]);
     }
 }
