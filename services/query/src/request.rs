@@ -269,7 +269,7 @@ impl QueryRun {
     pub(crate) fn add_missing(&self, missing: &Missing, text: String) {
         let mut report = self.report.lock();
         report.add(Notice::about(missing.into(), text.clone()));
-        let labels = missing.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let labels = missing.labels.to_map();
         let source = MissingSource { endpoint: missing.address.clone(), labels, reason: text, known: !missing.unknown };
         if !report.missing.iter().any(|other| other.endpoint == source.endpoint && other.labels == source.labels) {
             report.missing.push(source);

@@ -104,10 +104,7 @@ pub(crate) fn targets(head: &Head) -> Vec<(u32, farview_facts::Labels)> {
     }
     found.sort_unstable();
     found.truncate(4 * farview_facts::prometheus::MAX_TARGETS);
-    found
-        .iter()
-        .map(|(hash, labels)| (*hash, farview_facts::labels(&labels.without(|name| name == "instance"))))
-        .collect()
+    found.iter().map(|(hash, labels)| (*hash, labels.without(|name| name == "instance").to_map())).collect()
 }
 
 /// Returns [`farview_facts::Service::slowest_pushed_job`]. It examines one target of each job.

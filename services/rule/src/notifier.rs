@@ -202,7 +202,7 @@ impl Notifier {
             // An alert of an evaluation that is late must last until the next one too.
             let ends_at = if is_current { alert.ends_at } else { now.saturating_add(period.saturating_mul(4)) };
             let posted = PostedAlert {
-                labels: labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+                labels: labels.to_map(),
                 annotations: alert.annotations,
                 starts_at: alert.starts_at,
                 link: link.clone(),

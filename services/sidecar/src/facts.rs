@@ -113,7 +113,7 @@ impl PrometheusFacts {
         let wrong_folder = tokio::task::spawn_blocking(move || wrong_folder(&folder, &metrics, started)).await;
         let configuration: Configuration = prometheus.configuration(TIMEOUT).await.unwrap_or_default();
         Ok(facts::Prometheus {
-            alert_labels: configuration.alert_labels(&labels).as_ref().map(farview_facts::labels),
+            alert_labels: configuration.alert_labels(&labels).as_ref().map(farview_model::Labels::to_map),
             slowest_job: configuration
                 .scrape_configs
                 .into_iter()
@@ -122,7 +122,7 @@ impl PrometheusFacts {
             id: runtime.start_time,
             version,
             started,
-            labels: farview_facts::labels(&labels),
+            labels: labels.to_map(),
             flags,
             out_of_order_window,
             reload_failed: !runtime.reload_config_success,
@@ -131,9 +131,7 @@ impl PrometheusFacts {
             kept_by_size: oldest.map(|oldest| time.saturating_sub(oldest).max(0)),
             is_uploaded: self.is_uploaded,
             wrong_folder: wrong_folder.unwrap_or_default(),
-            renamed: renamed
-                .map(|one| (farview_facts::labels(&one.labels), Range(one.range.mint, one.range.maxt)))
-                .collect(),
+            renamed: renamed.map(|one| (one.labels.to_map(), Range(one.range.mint, one.range.maxt))).collect(),
         })
     }
 

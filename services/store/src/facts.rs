@@ -72,7 +72,7 @@ fn range(block: &FetchedBlock) -> Range {
 fn streams(status: &Status, served: Range, now: i64) -> Vec<Stream> {
     let mut by_labels: BTreeMap<Labels, Vec<&FetchedBlock>> = BTreeMap::new();
     for block in status.fetched.blocks.values().filter(|block| block.deletion.is_none() && !is_tombstone(&block.meta)) {
-        by_labels.entry(farview_facts::labels(block.meta.external_labels().labels())).or_default().push(block);
+        by_labels.entry(block.meta.external_labels().labels().to_map()).or_default().push(block);
     }
     let excluded = |block: &FetchedBlock| status.excluded.get(&block.meta.ulid).copied();
     let stream = |(labels, mut blocks): (Labels, Vec<&FetchedBlock>)| {

@@ -98,7 +98,6 @@ struct SharedRecord {
 
 impl SharedRecord {
     fn new(record: &Record, is_present: bool, now: SystemTime) -> Self {
-        let pairs = |labels: &Labels| labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         let holes = |labels| {
             record.holes.get(labels).into_iter().flat_map(TimeSet::iter).map(|hole| (hole.mint, hole.maxt)).collect()
         };
@@ -110,9 +109,9 @@ impl SharedRecord {
             component: record.component.clone(),
             instance: record.instance.clone(),
             apis: record.apis.clone(),
-            data: record.data.iter().map(|(labels, range)| (pairs(labels), range.mint, range.maxt)).collect(),
+            data: record.data.iter().map(|(labels, range)| (labels.to_map(), range.mint, range.maxt)).collect(),
             metric_names: record.metric_names.clone(),
-            rules: record.rules.as_ref().map(|rules| (pairs(&rules.labels), rules.names.clone(), rules.expressions)),
+            rules: record.rules.as_ref().map(|rules| (rules.labels.to_map(), rules.names.clone(), rules.expressions)),
             rules_age: elapsed(record.rules_since, now),
             shards: record.shards.as_ref().map(|(group, slots)| (group.clone(), slots.to_string())),
             identities: record.identities.keys().cloned().collect(),

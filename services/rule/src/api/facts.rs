@@ -53,7 +53,7 @@ impl Facts {
             unmatched: files.unmatched,
             rules: board.book.rules.len(),
             alerting_rules,
-            alert_labels: farview_facts::labels(&shared.notifier.labels(&Labels::empty()).unwrap_or_default()),
+            alert_labels: shared.notifier.labels(&Labels::empty()).unwrap_or_default().to_map(),
             query_services,
             stalled_groups: board.stalled_groups(now()),
             failing_destinations: shared.output.problems(),

@@ -77,7 +77,7 @@ impl Checkpoint {
                 let status = status.lock();
                 let firing =
                     status.alerts.iter().filter(|alert| alert.state == AlertState::Firing).map(|alert| Firing {
-                        labels: alert.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+                        labels: alert.labels.to_map(),
                         active_at: alert.active_at,
                         fired_at: alert.fired_at.unwrap_or(alert.active_at),
                         kept_since: alert.keep_firing_since,

@@ -155,10 +155,7 @@ impl Run<'_> {
         let (firing, pending): (Vec<_>, Vec<_>) =
             states.flat_map(RuleState::alerts).partition(|alert| alert.state == AlertState::Firing);
         let mut found: Vec<ExpectedAlert> = (firing.into_iter())
-            .map(|alert| ExpectedAlert {
-                labels: alert.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
-                annotations: alert.annotations.clone(),
-            })
+            .map(|alert| ExpectedAlert { labels: alert.labels.to_map(), annotations: alert.annotations.clone() })
             .collect();
         found.sort();
         if found == case.expected {

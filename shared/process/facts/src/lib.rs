@@ -22,11 +22,6 @@ pub use reporter::{Inquiry, Reporter};
 /// External labels by name.
 pub type Labels = BTreeMap<String, String>;
 
-/// Converts external labels for a report.
-pub fn labels(labels: &farview_model::Labels) -> Labels {
-    labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
-}
-
 /// Returns the time of this machine.
 pub fn now() -> i64 {
     farview_model::time::unix_millis(std::time::SystemTime::now())

@@ -477,7 +477,7 @@ impl Shipper {
         let stage = Stage::new(&self.config, &folder, id);
         meta.thanos = Some(ThanosMeta {
             version: 1,
-            labels: labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            labels: labels.to_map().into(),
             source: self.config.source.clone(),
             ..ThanosMeta::default()
         });

@@ -215,7 +215,7 @@ impl BlockMeta {
         source: Source,
         files: Vec<BlockFile>,
     ) -> Self {
-        let labels = labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let labels = labels.to_map().into();
         Self {
             ulid: id,
             min_time: range.mint,

@@ -208,7 +208,7 @@ pub async fn join(
     let state = JournalState {
         name: settings.name.clone(),
         component: if settings.source == "ruler" { "rule" } else { settings.source }.to_owned(),
-        labels: settings.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        labels: settings.labels.to_map(),
         ..JournalState::default()
     };
     if is_takeover {
