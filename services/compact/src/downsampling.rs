@@ -3,7 +3,6 @@
 use crate::group::{FIVE_MINUTES, FORTNIGHT, GroupKey, HOUR, labels, sources};
 use crate::overlap::end_of;
 use crate::plan::{Kind, Plan, Planner, Task};
-use crate::streams::Streams;
 use farview_block::{BlockId, FetchedBlock, Holders, downsampling_step};
 use farview_model::TimeSet;
 use std::collections::BTreeSet;
@@ -123,14 +122,13 @@ impl<'a> Planner<'a> {
     pub(crate) fn downsamplings(&self, key: &GroupKey) -> Vec<Plan> {
         let Some((resolution, shortest)) = downsampling_step(key.resolution) else { return Vec::new() };
         let (blocks, finished) = (self.blocks(key, key.resolution), self.compactions(key).finished);
-        let streams = Streams::new(self.groups, key);
         // Overlapping blocks can be merged only while they are raw.
         let will_be_merged = |block: &FetchedBlock| {
             let overlaps = |other: &FetchedBlock| {
                 other.meta.ulid != block.meta.ulid
                     && other.meta.min_time < end_of(&block.meta)
                     && block.meta.min_time < end_of(&other.meta)
-                    && streams.of(block) == streams.of(other)
+                    && self.streams.of(key, block) == self.streams.of(key, other)
             };
             key.resolution == 0
                 && self.is_mergeable(block)

@@ -178,6 +178,7 @@ pub(crate) fn ranges(max_level: usize) -> Vec<i64> {
 #[derive(Clone, Copy)]
 pub(crate) struct Planner<'a> {
     pub(crate) groups: &'a Groups,
+    pub(crate) streams: &'a Streams,
     pub(crate) rules: &'a Rules,
     /// Blocks that are neither merged nor downsampled, because this has failed.
     pub(crate) aside: &'a BTreeSet<BlockId>,
@@ -209,11 +210,10 @@ impl Planner<'_> {
         if let Some(choice) = &self.rules.choice {
             return Compactions { plans: choice.plans(key, group, self.aside), ..Compactions::default() };
         }
-        let streams = Streams::new(self.groups, key);
         let mut by_stream: BTreeMap<&LabelMap, Vec<&FetchedBlock>> = BTreeMap::new();
         let mut newest: BTreeMap<&LabelMap, i64> = BTreeMap::new();
         for block in group.blocks.iter().filter(|block| !self.is_future(block)) {
-            by_stream.entry(streams.of(block)).or_default().push(block);
+            by_stream.entry(self.streams.of(key, block)).or_default().push(block);
             let start = newest.entry(labels(&block.meta)).or_insert(i64::MIN);
             *start = block.meta.min_time.max(*start);
         }

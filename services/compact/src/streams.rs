@@ -11,43 +11,56 @@
 //!
 //! The invariant: in a fortnight with samples of Thanos' receivers, the other blocks of the tenant keep their replica labels.
 
-use crate::group::{FORTNIGHT, GroupKey, Groups, LabelMap, labels};
+use crate::group::{FORTNIGHT, GroupKey, Groups, LabelMap, is_live, labels, without};
 use farview_block::FetchedBlock;
 use farview_block::inventory::provenance::is_of_thanos_receiver;
 use farview_model::TENANT_LABEL;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The streams of a group.
-pub(crate) struct Streams<'a> {
-    key: &'a GroupKey,
-    /// The numbers of the fortnights in which receivers of Thanos have stored samples of its tenant.
-    divided: BTreeSet<i64>,
+/// The streams of a bucket.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Streams {
+    /// For the labels of a group, the numbers of the fortnights in which receivers of Thanos have stored samples of its tenant.
+    divided: BTreeMap<LabelMap, BTreeSet<i64>>,
 }
 
-impl<'a> Streams<'a> {
-    pub(crate) fn new(groups: &Groups, key: &'a GroupKey) -> Self {
-        let own = groups.get(key).map(|group| group.blocks.as_slice()).unwrap_or_default();
-        if key.resolution > 0 || own.iter().all(|block| *labels(&block.meta) == key.labels) {
-            return Self { key, divided: BTreeSet::new() };
+/// Returns whether the receivers of Thanos with the labels `other` may have shares of the series of a group. Their own label need not be a
+/// replica label of the compactor.
+fn may_share(group: &LabelMap, other: &LabelMap) -> bool {
+    match group.get(TENANT_LABEL) {
+        None => other == group,
+        tenant => other.get(TENANT_LABEL) == tenant && group.iter().all(|(name, value)| other.get(name) == Some(value)),
+    }
+}
+
+impl Streams {
+    /// Finds the streams of some groups. `all` includes the blocks that the selector of this compactor excludes.
+    pub(crate) fn new<'a>(
+        groups: &Groups,
+        all: impl Iterator<Item = &'a FetchedBlock>,
+        replica_labels: &[String],
+    ) -> Self {
+        if replica_labels.is_empty() {
+            return Self::default();
         }
-        let tenant = key.labels.get(TENANT_LABEL);
-        // The label of a receiver need not be a replica label of the compactor.
-        let is_related = |other: &LabelMap| match tenant {
-            None => *other == key.labels,
-            Some(_) => {
-                other.get(TENANT_LABEL) == tenant && key.labels.iter().all(|(name, own)| other.get(name) == Some(own))
-            }
+        let mut of_thanos: BTreeMap<LabelMap, BTreeSet<i64>> = BTreeMap::new();
+        for block in all.filter(|block| is_live(block) && is_of_thanos_receiver(&block.meta)) {
+            let times = block.meta.range();
+            let fortnights = of_thanos.entry(without(labels(&block.meta), replica_labels)).or_default();
+            fortnights.extend([times.mint, times.maxt].map(|time| time.div_euclid(FORTNIGHT)));
+        }
+        let fortnights = |group: &LabelMap| {
+            of_thanos.iter().filter(|(other, _)| may_share(group, other)).flat_map(|(_, all)| all).copied().collect()
         };
-        let related = groups.iter().filter(|(other, _)| is_related(&other.labels)).flat_map(|(_, group)| &group.blocks);
-        let times = related.filter(|block| is_of_thanos_receiver(&block.meta)).map(|block| block.meta.range());
-        let divided = times.flat_map(|times| [times.mint, times.maxt]).map(|time| time.div_euclid(FORTNIGHT));
-        Self { key, divided: divided.collect() }
+        let raw = groups.keys().filter(|key| key.resolution == 0);
+        Self { divided: raw.map(|key| (key.labels.clone(), fortnights(&key.labels))).collect() }
     }
 
-    /// Returns the labels of the stream to which a block belongs.
-    pub(crate) fn of<'b>(&'b self, block: &'b FetchedBlock) -> &'b LabelMap {
+    /// Returns the labels of the stream to which a block of a group belongs.
+    pub(crate) fn of<'a>(&self, key: &'a GroupKey, block: &'a FetchedBlock) -> &'a LabelMap {
         let meta = &block.meta;
-        let is_share = self.divided.contains(&meta.min_time.div_euclid(FORTNIGHT)) && !is_of_thanos_receiver(meta);
-        if self.key.resolution > 0 || is_share { labels(meta) } else { &self.key.labels }
+        let fortnight = meta.min_time.div_euclid(FORTNIGHT);
+        let is_divided = self.divided.get(&key.labels).is_some_and(|all| all.contains(&fortnight));
+        if key.resolution > 0 || is_divided && !is_of_thanos_receiver(meta) { labels(meta) } else { &key.labels }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::group::{Groups, LabelMap};
 use crate::plan::{Plan, Planner, Rules};
+use crate::streams::Streams;
 use farview_block::{BlockId, BlockMeta, BlockObjects, Compaction, FetchedBlock, Source, Stats, ThanosMeta};
 use farview_compaction::Written;
 use std::collections::BTreeSet;
@@ -61,7 +62,9 @@ pub(crate) fn rules() -> Rules {
 /// Returns a planner for a bucket in which no block is set aside.
 pub(crate) fn planner<'a>(groups: &'a Groups, rules: &'a Rules, now: i64) -> Planner<'a> {
     static NONE: BTreeSet<BlockId> = BTreeSet::new();
-    Planner { groups, rules, aside: &NONE, now }
+    let blocks = groups.values().flat_map(|group| &group.blocks);
+    let streams = Box::leak(Box::new(Streams::new(groups, blocks, &rules.replica_labels)));
+    Planner { groups, streams, rules, aside: &NONE, now }
 }
 
 /// Returns the block that a plan creates.

@@ -5,6 +5,7 @@ use crate::examined::may_contain;
 use crate::group::{Groups, groups, is_tombstone, labels, without};
 use crate::plan::{Planner, Rules};
 use crate::storage::Storage;
+use crate::streams::Streams;
 use farview_block::filter::{self, Blocks, ExcludedBlocks};
 use farview_block::{BlockError, BlockId, Fetched, FetchedBlock, Provenance, deletions};
 use farview_config::TimeOrDuration;
@@ -35,6 +36,7 @@ pub(crate) struct View {
     /// Blocks that this compactor does not touch.
     pub(crate) excluded: ExcludedBlocks,
     pub(crate) groups: Groups,
+    streams: Streams,
     /// Blocks that could not be compacted, and that an operator has to look at.
     pub(crate) aside: BTreeMap<BlockId, Aside>,
     /// The damage that jobs have found in blocks whose files are complete. The inputs of these blocks must stay.
@@ -60,6 +62,7 @@ impl View {
         let excluded = selection.excluded(&fetched, &rules.replica_labels, time);
         let own = fetched.blocks.values().filter(|block| !excluded.contains_key(&block.meta.ulid));
         let groups = groups(own, &rules.replica_labels);
+        let streams = Streams::new(&groups, fetched.blocks.values(), &rules.replica_labels);
         let mut aside = claim::asides(&claims, time);
         aside.retain(|id, _| fetched.blocks.get(id).is_some_and(crate::group::is_live));
         aside.retain(|_, aside| aside.memory.is_none_or(|limit| rules.memory <= limit));
@@ -75,11 +78,11 @@ impl View {
         let is_marked =
             |id: &BlockId| fetched.blocks.get(id).is_some_and(|block| block.objects.no_compact_mark.is_some());
         aside.retain(|id, aside| aside.memory.is_some() || !is_marked(id));
-        Ok(Self { time, claims, fetched, excluded, groups, aside, corrupt, exempt, unusable })
+        Ok(Self { time, claims, fetched, excluded, groups, streams, aside, corrupt, exempt, unusable })
     }
 
     pub(crate) fn planner<'a>(&'a self, rules: &'a Rules) -> Planner<'a> {
-        Planner { groups: &self.groups, rules, aside: &self.unusable, now: self.time }
+        Planner { groups: &self.groups, streams: &self.streams, rules, aside: &self.unusable, now: self.time }
     }
 
     /// Returns the start of the time range of a claim's result, ms. If none of its inputs is known, returns the time in the ID of the result.
