@@ -842,3 +842,19 @@ fn windows_that_receivers_of_thanos_and_farview_have_divided_are_uncertain() {
         assert_eq!(read(chunks, "max_over_time").values.contains(&2.0), are_shares);
     }
 }
+
+#[test]
+fn a_window_in_which_all_receivers_of_thanos_lack_samples_is_uncertain() {
+    let windows = |pod: &str, gap: std::ops::Range<i64>| {
+        let scrapes = (3..80).filter(|scrape| !gap.contains(scrape));
+        let all = samples(&Vec::from_iter(scrapes.map(|scrape| (scrape * 30, 1.0))));
+        let source = pushed(Some(&[("pod", pod)]), 0..1).source.unwrap();
+        let source = Some(Arc::new(Source { resolution: 300_000, ..Source::clone(&source) }));
+        let chunks = crate::downsample::downsample_raw(&all, 300_000).unwrap();
+        Vec::from_iter(chunks.into_iter().map(|chunk| AggrChunk { source: source.clone(), ..chunk }))
+    };
+    for (gap, expected) in [(35..37, 1), (45..47, 0)] {
+        let counts = read([windows("a", 32..34), windows("b", gap)].concat(), "count_over_time");
+        assert_eq!(counts.windows.iter().filter(|window| window.is_uncertain).count(), expected);
+    }
+}

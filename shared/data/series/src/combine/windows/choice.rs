@@ -81,7 +81,7 @@ impl Choice {
             let omitted =
                 Vec::from_iter(coarse.iter().filter(|piece| piece.count > 0.0 && !best.contains(piece)).copied());
             best.extend(omitted);
-        } else if has_shares {
+        } else if has_shares || count(&best) < full && may_have_different_gaps(sources, coarse) {
             best.iter_mut().for_each(|piece| piece.is_uncertain = true);
         } else if count(&best) < full || full == 0.0 || has_repeated_replica(sources, finer, coarse) {
             add_late(sources, finer, coarse, full, &mut best);
@@ -117,6 +117,22 @@ fn may_have_shares(sources: &Sources<'_>, coarse: &[Piece]) -> bool {
     };
     let mut of_thanos = coarse.iter().filter(|piece| sources.tracks[piece.track].is_of_thanos_receiver);
     of_thanos.any(|own| coarse.iter().any(|other| other.span.overlaps(own.span) && lacks_label(own, other)))
+}
+
+/// Returns whether receivers of Thanos may lack different samples of a total, as during a rolling restart. Equal windows at an end of the
+/// series are incomplete for another reason.
+fn may_have_different_gaps(sources: &Sources<'_>, coarse: &[Piece]) -> bool {
+    let of_thanos = || coarse.iter().filter(|piece| sources.tracks[piece.track].is_of_thanos_receiver);
+    let is_at_end = |piece: &Piece| {
+        let all = &sources.tracks[piece.track].pieces;
+        [all.first(), all.last()].into_iter().flatten().any(|end| end.at == piece.at)
+    };
+    let may_differ = |a: &Piece, b: &Piece| {
+        let is_equal = a.span == b.span && is_copy(sources, &[*a], &[*b]);
+        a.track != b.track && a.span.overlaps(b.span) && !(is_equal && is_at_end(a))
+    };
+    matches!(sources.reading, Reading::Count | Reading::Sum)
+        && of_thanos().any(|a| of_thanos().any(|b| may_differ(a, b)))
 }
 
 /// Returns `seed` and all other pieces that can be added without an overlap.
