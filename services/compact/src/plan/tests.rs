@@ -243,7 +243,7 @@ fn senders_are_not_merged_in_a_fortnight_with_samples_of_thanos_receivers() {
         let groups = groups(&blocks, &rules.replica_labels);
         let planner = planner(&groups, &rules, 15 * DAY);
         let found = groups.keys().flat_map(|key| planner.compactions(key).plans);
-        let found = Vec::from_iter(found.map(|plan| (plan.ids(), plan.labels.contains_key("sender"))));
-        assert_eq!(found, [(ids([12, 22]), false), (ids([10, 11]), true), (ids([20, 21]), true)]);
+        let found = BTreeMap::from_iter(found.map(|plan| (plan.ids(), plan.labels.contains_key("sender"))));
+        assert_eq!(found, [(ids([10, 11]), true), (ids([20, 21]), true), (ids([12, 22]), false)].into());
     }
 }
