@@ -9,6 +9,7 @@ use crate::streams::Streams;
 use farview_block::filter::{self, Blocks, ExcludedBlocks};
 use farview_block::{BlockError, BlockId, Fetched, FetchedBlock, Provenance, deletions};
 use farview_config::TimeOrDuration;
+use farview_model::relabel::RelabelAction;
 use farview_model::{Matcher, RelabelConfig, TimeRange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +20,7 @@ pub(crate) const TAKEN_OVER: &str = "taken over from ";
 /// The criteria by which a compactor selects its blocks.
 #[derive(Debug, Clone)]
 pub(crate) struct Selection {
-    /// Relabelling rules for the external labels. Replica labels are removed before the rules are applied.
+    /// Relabelling rules for the external labels. A `hashmod` does not see the replica labels.
     pub(crate) rules: Vec<RelabelConfig>,
     pub(crate) min_time: TimeOrDuration,
     pub(crate) max_time: TimeOrDuration,
@@ -196,7 +197,14 @@ impl Selection {
     fn excluded(&self, fetched: &Fetched, replica_labels: &[String], now: i64) -> ExcludedBlocks {
         let (mut blocks, mut taken): (Blocks, _) = (fetched.blocks.clone(), ExcludedBlocks::new());
         filter::by_time(&mut blocks, &mut taken, TimeRange::new(self.min_time.millis(now), self.max_time.millis(now)));
-        if !self.rules.is_empty() {
+        let names_replica = |rule: &RelabelConfig| {
+            rule.action() != RelabelAction::HashMod && replica_labels.iter().any(|name| rule.reads(name))
+        };
+        let (of_replicas, others): (Vec<_>, Vec<_>) = self.rules.iter().cloned().partition(names_replica);
+        if !of_replicas.is_empty() {
+            filter::by_relabelling(&mut blocks, &mut taken, &of_replicas);
+        }
+        if !others.is_empty() {
             // All replicas of a block have to be in the same shard.
             for block in blocks.values_mut() {
                 let without = without(labels(&block.meta), replica_labels);
@@ -205,7 +213,7 @@ impl Selection {
                     meta.thanos.get_or_insert_default().labels = without.into();
                 }
             }
-            filter::by_relabelling(&mut blocks, &mut taken, &self.rules);
+            filter::by_relabelling(&mut blocks, &mut taken, &others);
         }
         taken
     }
@@ -214,4 +222,29 @@ impl Selection {
 /// Returns the command by which an operator excludes a block from compaction.
 pub(crate) fn mark_command(block: BlockId, details: &str) -> String {
     format!("farview tools bucket mark --marker=no-compact-mark.json --id={block} --details={details}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{id, labelled};
+
+    #[test]
+    fn a_selector_sees_replica_labels_except_in_a_hash() {
+        let block = |n: u32| labelled(n, 0, 1, &[n], &[("cluster", "east"), ("replica", &format!("r{n}"))]);
+        let fetched = Fetched { blocks: (0..8).map(|n| (id(n), block(n))).collect(), ..Fetched::default() };
+        let excluded = |rules: &str| {
+            let bucket = "--objstore.config={type: FILESYSTEM, config: {directory: bucket}}".to_owned();
+            let flags = vec![bucket, format!("--selector.relabel-config={rules}")];
+            let selection = farview_config::parse::<crate::Config>(flags).unwrap().bucket.source.selection().unwrap();
+            selection.excluded(&fetched, &["replica".to_owned()], 0).len()
+        };
+        assert_eq!(excluded("[{action: drop, source_labels: [replica], regex: 'r[01]'}]"), 2);
+        assert_eq!(excluded("[{action: keep, source_labels: [cluster, replica], regex: 'east;r[01]'}]"), 6);
+        let hash = "{action: hashmod, source_labels: [cluster, replica], target_label: shard, modulus: 2}";
+        let mut shards = [0, 1]
+            .map(|shard| excluded(&format!("[{hash}, {{action: keep, source_labels: [shard], regex: '{shard}'}}]")));
+        shards.sort_unstable();
+        assert_eq!(shards, [0, 8]);
+    }
 }
