@@ -272,6 +272,30 @@ async fn the_access_file_of_a_receiver_applies_behind_a_router() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_access_file_of_a_receiver_protects_its_statistics_and_flushes() {
+    let dir = tempfile::tempdir().unwrap();
+    let users = dir.path().join("access.yml");
+    let entries = "{name: a, token: agent, write: [shop], query: [shop]}, {name: b, token: reader, query_all: true}, \
+                   {name: c, token: admin, admin: true}";
+    std::fs::write(&users, format!("users: [{entries}]")).unwrap();
+    let flags = [
+        format!("--tsdb.path={}/data", dir.path().display()),
+        format!("--remote-write.address={}", free().unwrap()),
+        format!("--farview.access-file={}", users.display()),
+    ];
+    let receiver = start(dir.path(), "receive", &flags).await;
+    for (token, expected) in
+        [("none", [401, 401]), ("agent", [403, 403]), ("reader", [200, 403]), ("admin", [403, 200])]
+    {
+        let statistics = http().get(format!("{}/api/v1/status/tsdb?all_tenants=true", receiver.url()));
+        let flush = http().post(format!("{}/-/flush", receiver.url()));
+        for (request, status) in [statistics, flush].into_iter().zip(expected) {
+            assert_eq!(request.bearer_auth(token).send().await.unwrap().status(), status, "{token}");
+        }
+    }
+}
+
 /// Returns a volume whose log has 300 samples of `logged` before a time. Thanos writes its log with the code of Prometheus.
 async fn volume_with_log(dir: &std::path::Path, time: i64) -> std::path::PathBuf {
     let mut thanos = Prometheus::builder().version(Version::Three).arg(RECEIVER).start().await.unwrap();

@@ -13,9 +13,12 @@ use crate::refusal::Refusal;
 use crate::router::{ForwardMethod, Forwarder, divide, forward};
 use crate::tenants::Tenants;
 use axum::Router;
+use axum::extract::Request;
 use axum::middleware::from_fn_with_state;
 use axum::routing::{get, post};
-use farview_bootstrap::{Access, CancellationToken, GrpcServer, HttpFlags, HttpServer, Process, Servers, fit_memory};
+use farview_bootstrap::{
+    Access, CancellationToken, GrpcServer, HttpFlags, HttpServer, Process, Right, Servers, fit_memory,
+};
 use farview_channels::ClientTlsConfig;
 use farview_config::tls::TlsServerFiles;
 use farview_journal::{Journal, JournalStore, Timing};
@@ -259,17 +262,19 @@ async fn router(config: Config, rules: Arc<Rules>, access: Option<Access>, proce
 }
 
 /// Returns the routes for operators.
-fn admin_routes(receiver: Arc<Receiver>) -> Router {
+fn admin_routes(receiver: Arc<Receiver>, access: Option<&Access>) -> Router {
     let journal = Arc::clone(&receiver.journal);
     let flush = move || async move {
         // In a task of its own, an upload is not interrupted if the client disconnects.
         let flushed = tokio::spawn(async move { journal.flush().await }).await.map_err(Refusal::unavailable)?;
         flushed.map(|()| "all acknowledged samples are in blocks\n").map_err(Refusal::unavailable)
     };
-    Router::new()
+    let routes = Router::new()
         .route("/-/flush", post(flush))
         .route("/api/v1/status/tsdb", get(crate::status::tsdb))
-        .with_state(receiver)
+        .with_state(receiver);
+    let right_for = |request: &Request| if request.method().is_safe() { Right::QueryAll } else { Right::Administer };
+    access.iter().fold(routes, |routes, access| access.protect(routes, right_for))
 }
 
 #[async_trait::async_trait]
@@ -340,6 +345,8 @@ impl farview_bootstrap::App for App {
             let forwarder = forwarder(&config, others, &receiver.rules, None, &process)?;
             handlers = handlers.map(|handler| handler.route_layer(from_fn_with_state(Arc::clone(&forwarder), divide)));
         }
+        // In `farview all`, the query service checks the rights for the shared port.
+        let admin = admin_routes(Arc::clone(&receiver), access.as_ref().filter(|_| process.shared_routes().is_none()));
         let routes = crate::http::routes(handlers, Arc::clone(&receiver.rules), access, &process.http_metrics);
         let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET);
         let grpc = farview_member::serve(grpc, Arc::new(store), shards.clone())
@@ -362,7 +369,7 @@ impl farview_bootstrap::App for App {
             .add_service(membership.step_aside.service())
             .bind(&service.grpc, &process)
             .await?;
-        let http = HttpServer::bind(&service.http, admin_routes(Arc::clone(&receiver)), &process).await?;
+        let http = HttpServer::bind(&service.http, admin, &process).await?;
         let senders = bind_for_senders(config.write, &service.http, routes, &process).await?;
         let write_address = senders.address();
         tracing::info!(remote_write = %write_address, "accepting remote write at /api/v1/receive and OTLP at /api/v1/otlp");
