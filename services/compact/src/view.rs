@@ -2,7 +2,7 @@
 
 use crate::claim::{self, Aside, Cache, Claim, Claims, Listed};
 use crate::examined::may_contain;
-use crate::group::{Groups, groups, is_tombstone, labels, without};
+use crate::group::{Groups, groups, is_tombstone, labels};
 use crate::plan::{Planner, Rules};
 use crate::storage::Storage;
 use crate::streams::Streams;
@@ -197,23 +197,13 @@ impl Selection {
     fn excluded(&self, fetched: &Fetched, replica_labels: &[String], now: i64) -> ExcludedBlocks {
         let (mut blocks, mut taken): (Blocks, _) = (fetched.blocks.clone(), ExcludedBlocks::new());
         filter::by_time(&mut blocks, &mut taken, TimeRange::new(self.min_time.millis(now), self.max_time.millis(now)));
-        let names_replica = |rule: &RelabelConfig| {
-            rule.action() != RelabelAction::HashMod && replica_labels.iter().any(|name| rule.reads(name))
+        // All replicas of a block have to be in the same shard.
+        let adapted = |rule: &RelabelConfig| match rule.action() {
+            RelabelAction::HashMod => rule.ignoring(replica_labels),
+            _ => rule.clone(),
         };
-        let (of_replicas, others): (Vec<_>, Vec<_>) = self.rules.iter().cloned().partition(names_replica);
-        if !of_replicas.is_empty() {
-            filter::by_relabelling(&mut blocks, &mut taken, &of_replicas);
-        }
-        if !others.is_empty() {
-            // All replicas of a block have to be in the same shard.
-            for block in blocks.values_mut() {
-                let without = without(labels(&block.meta), replica_labels);
-                if without != *labels(&block.meta) {
-                    let meta = Arc::make_mut(&mut block.meta);
-                    meta.thanos.get_or_insert_default().labels = without.into();
-                }
-            }
-            filter::by_relabelling(&mut blocks, &mut taken, &others);
+        if !self.rules.is_empty() {
+            filter::by_relabelling(&mut blocks, &mut taken, &Vec::from_iter(self.rules.iter().map(adapted)));
         }
         taken
     }
@@ -246,5 +236,7 @@ mod tests {
             .map(|shard| excluded(&format!("[{hash}, {{action: keep, source_labels: [shard], regex: '{shard}'}}]")));
         shards.sort_unstable();
         assert_eq!(shards, [0, 8]);
+        let both = "{action: drop, source_labels: [shard, replica], regex: '[01];r0'}";
+        assert_eq!(excluded(&format!("[{hash}, {both}]")), 1);
     }
 }

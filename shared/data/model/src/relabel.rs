@@ -213,6 +213,13 @@ impl RelabelConfig {
         self.source_labels.iter().any(|name| name == label)
     }
 
+    /// Returns a rule for which these `source_labels` are always empty.
+    #[must_use]
+    pub fn ignoring(&self, labels: &[String]) -> Self {
+        let names = self.source_labels.iter().map(|name| if labels.contains(name) { "" } else { name });
+        Self { source_labels: names.map(str::to_owned).collect(), ..self.clone() }
+    }
+
     /// Returns the action of the rule.
     pub fn action(&self) -> RelabelAction {
         self.action
