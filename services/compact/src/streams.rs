@@ -17,6 +17,9 @@ use farview_block::inventory::provenance::is_of_thanos_receiver;
 use farview_model::TENANT_LABEL;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Maximum number of fortnights of one block. A damaged `meta.json` can have any times.
+const MAX_FORTNIGHTS: usize = 1_000;
+
 /// The streams of a bucket.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Streams {
@@ -47,7 +50,8 @@ impl Streams {
         for block in all.filter(|block| is_live(block) && is_of_thanos_receiver(&block.meta)) {
             let times = block.meta.range();
             let fortnights = of_thanos.entry(without(labels(&block.meta), replica_labels)).or_default();
-            fortnights.extend([times.mint, times.maxt].map(|time| time.div_euclid(FORTNIGHT)));
+            let [first, last] = [times.mint, times.maxt].map(|time| time.div_euclid(FORTNIGHT));
+            fortnights.extend((first..=last).take(MAX_FORTNIGHTS));
         }
         let fortnights = |group: &LabelMap| {
             of_thanos.iter().filter(|(other, _)| may_share(group, other)).flat_map(|(_, all)| all).copied().collect()
