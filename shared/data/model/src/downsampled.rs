@@ -15,6 +15,8 @@ pub struct Window {
     pub resolution: i64,
     /// Whether other data of the same replica overlap the window, and it is unknown which samples they have in common.
     pub is_uncertain: bool,
+    /// Whether the samples are deltas of a counter.
+    pub has_deltas: bool,
 }
 
 /// The resolutions that a request accepts, in ms.

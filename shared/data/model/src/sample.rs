@@ -46,6 +46,8 @@ pub struct Samples {
     /// The windows of downsampled data in the time that was read, sorted by time. The last one can end after that time, and then has
     /// no sample. Samples without a window are raw.
     pub windows: Vec<Window>,
+    /// Whether the samples of receivers that take turns were united. Two servers with a receiver each can have the same scrape times.
+    pub may_have_two_servers: bool,
     /// See [`Samples::spare_histogram`].
     pub spare: Spare,
 }
@@ -86,6 +88,7 @@ impl Samples {
         }
         self.histogram_start_timestamps.clear();
         self.windows.clear();
+        self.may_have_two_servers = false;
     }
 
     /// Returns a histogram with any content, which a decoder can overwrite. A new one needs three allocations, which take longer than decoding it.

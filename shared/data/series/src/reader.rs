@@ -92,6 +92,7 @@ impl SeriesReader {
             deltas::join(&mut raw);
             sources.has_deltas = true;
         }
+        out.may_have_two_servers |= raw.may_have_two_servers;
         sources.add_raw(raw);
         if !sources.combine(range, out) {
             self.read_wanted(within(range).filter(is_raw), range, out)?;
@@ -114,7 +115,10 @@ impl SeriesReader {
             return self.read_disjoint(wanted, range, out);
         }
         if fills {
-            return combine_chunks(&lists(wanted), self.counter, range, out);
+            let lists = lists(wanted);
+            combine_chunks(&lists, self.counter, range, out)?;
+            out.may_have_two_servers |= lists.iter().any(|list| list.may_have_two_servers);
+            return Ok(());
         }
         let lists = self.pseudo_replicas(wanted);
         if let [a, b] = &lists[..]

@@ -78,7 +78,7 @@ fn many() -> MemoryStorage {
 fn rate_covers_the_window_if_it_begins_in_downsampled_data() {
     let window = |hour: i64| {
         let span = TimeRange::new(hour * 60 * MINUTE, (hour * 60 + 59) * MINUTE);
-        Window { span, t: span.maxt, count: 60.0, resolution: 60 * MINUTE, is_uncertain: false }
+        Window { span, t: span.maxt, count: 60.0, resolution: 60 * MINUTE, is_uncertain: false, has_deltas: false }
     };
     let mut samples = Samples { windows: (0..12).map(window).collect(), ..Samples::default() };
     // The counter grows by one in each minute. It has one sample per hour for half a day, then one per minute.

@@ -324,6 +324,7 @@ mod tests {
             count,
             resolution: WINDOW,
             is_uncertain: false,
+            has_deltas: false,
         };
         let windows = [window(0, WINDOW - 1, 10.0), window(WINDOW, WINDOW + 9, 1.0)];
         let points = Points { times: &[9, WINDOW - 1, WINDOW + 9], values: &[0.0, 90.0, 100.0], windows: &windows };

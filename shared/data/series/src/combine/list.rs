@@ -20,6 +20,8 @@ pub(crate) struct List<'a> {
     pub(super) is_slow: bool,
     /// Whether it has the chunks of a source with fewer replica labels too, as a [share](super::shares).
     pub(super) has_shares: bool,
+    /// See [`Samples::may_have_two_servers`](farview_model::Samples::may_have_two_servers).
+    pub(crate) may_have_two_servers: bool,
     /// The times at which it may be a [share](super::shares::limit_intervals), each with the longest possible scrape interval in ms.
     /// They are sorted by their start.
     pub(super) limits: Vec<(TimeRange, i64)>,
@@ -38,6 +40,7 @@ impl<'a> List<'a> {
             interval: None,
             is_slow: false,
             has_shares: false,
+            may_have_two_servers: false,
             limits: Vec::new(),
             is_merged: false,
             schedule: None,

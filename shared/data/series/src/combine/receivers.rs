@@ -5,7 +5,8 @@
 //!
 //! For example, `{receive_replica="0", replica="a"}` and `{replica="a"}` become one source, and `{replica="b"}` stays its replica.
 //!
-//! The invariant: sources stay apart if they have the scrape times of two servers, each of which may write to its own receiver.
+//! The invariant: sources stay apart if they have the scrape times of two servers, each of which may write to its own receiver. Where
+//! these times also fit receivers that take turns, the sources are united, and the result says so.
 
 use super::lane::median_distance;
 use super::list::List;
@@ -23,6 +24,10 @@ fn is_of_receiver((name, value): (&str, &str)) -> bool {
     Source::is_receiver_label(name, value)
 }
 
+fn has_receiver_label(list: &List<'_>) -> bool {
+    list.source.is_some_and(|source| source.replica.iter().any(is_of_receiver))
+}
+
 fn have_one_sender(first: &List<'_>, second: &List<'_>) -> bool {
     let Some((first, second)) = first.source.zip(second.source) else { return false };
     let [own, others] = [first, second].map(|source| source.replica.iter().filter(|label| !is_of_receiver(*label)));
@@ -30,6 +35,15 @@ fn have_one_sender(first: &List<'_>, second: &List<'_>) -> bool {
         && second.resolution == 0
         && first.replica.iter().chain(second.replica.iter()).any(is_of_receiver)
         && own.eq(others)
+}
+
+/// The origin of the samples of two chunks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    OneSender,
+    TwoServers,
+    /// Receivers that take turns, or two servers whose scrapes happen to be evenly spaced.
+    Either,
 }
 
 /// The samples of a chunk that keeps an interval. Times are in ms.
@@ -51,8 +65,8 @@ impl Scrapes {
         (jitter <= interval / 10).then_some(Self { times, interval, jitter })
     }
 
-    /// Reports whether both have a sample of their own in each interval. Receivers that take turns have that too, but at a fraction of it.
-    fn are_beside(&self, other: &Self) -> bool {
+    /// Two servers have a sample of their own in each interval. Receivers that take turns have that too, but at a fraction of it.
+    fn origin(&self, other: &Self) -> Origin {
         let since_previous = |time: &i64| {
             let previous = self.times[..self.times.partition_point(|own| own <= time)].last()?;
             Some(time - previous).filter(|distance| *distance <= self.interval + self.jitter)
@@ -61,7 +75,7 @@ impl Scrapes {
         distances.sort_unstable();
         let count = distances.len();
         if count < 2 || distances[count / 4] == 0 || (self.interval - other.interval).abs() > self.interval / 20 {
-            return false;
+            return Origin::OneSender;
         }
         let distance = distances[count / 2];
         let jitter = self.jitter.max(other.jitter);
@@ -74,38 +88,44 @@ impl Scrapes {
                 && phase_difference(distance, self.interval) * receivers > self.interval / 2
                 && phase_difference(distance * receivers, self.interval) <= error * receivers
         };
-        !(2..=most_receivers).any(take_turns)
+        if (2..=most_receivers).any(take_turns) { Origin::Either } else { Origin::TwoServers }
     }
 }
 
-/// Reports whether two chunks have the scrapes of different servers.
-fn are_scraped_apart((first, second): (&AggrChunk, &AggrChunk)) -> bool {
+fn origin_of_chunks((first, second): (&AggrChunk, &AggrChunk)) -> Origin {
     // A late scrape at an end of a chunk hides its offset within a second.
     let offset = |chunk: &AggrChunk| {
         Some(chunk.mint % 1_000).filter(|offset| chunk.mint < chunk.maxt && chunk.maxt % 1_000 == *offset)
     };
     let difference = offset(first).zip(offset(second)).map(|(a, b)| phase_difference(a - b, 1_000));
-    let are_beside = || Scrapes::of(first).zip(Scrapes::of(second)).is_some_and(|(a, b)| a.are_beside(&b));
+    let is_short = |chunk: &AggrChunk| chunk.num_samples().is_ok_and(|count| count <= 2);
     match difference {
-        Some(difference) if difference > ALIGNED_WITHIN => true,
-        Some(0) if have_same_scrapes(first, second) => false,
-        _ => are_beside(),
+        Some(difference) if difference > ALIGNED_WITHIN => Origin::TwoServers,
+        Some(0) if have_same_scrapes(first, second) => Origin::OneSender,
+        Some(_) if is_short(first) && is_short(second) && first.mint != second.mint => Origin::Either,
+        _ => Scrapes::of(first).zip(Scrapes::of(second)).map_or(Origin::OneSender, |(a, b)| a.origin(&b)),
     }
 }
 
-fn are_two_servers<'a>(first: &List<'a>, second: &List<'a>) -> bool {
-    let compared = || overlaps(first, second).take(MAX_COMPARED);
-    compared().filter(|pair| are_scraped_apart(*pair)).count() * 4 > compared().count()
+fn origin<'a>(first: &List<'a>, second: &List<'a>) -> Origin {
+    let all =
+        SmallVec::<[Origin; MAX_COMPARED]>::from_iter(overlaps(first, second).take(MAX_COMPARED).map(origin_of_chunks));
+    let is_frequent = |origin: &Origin| all.iter().filter(|one| *one == origin).count() * 4 > all.len();
+    [Origin::TwoServers, Origin::Either].into_iter().find(is_frequent).unwrap_or(Origin::OneSender)
 }
 
 /// Moves the chunks of each source to the first one with the same sender, which gets the preferred labels of both.
 pub(super) fn unite(lists: &mut SmallVec<[List<'_>; 4]>) {
     for at in (1..lists.len()).rev() {
         let own = &lists[at];
-        let found = lists[..at].iter().position(|other| have_one_sender(own, other) && !are_two_servers(own, other));
-        let Some(other) = found else { continue };
+        let candidates = lists[..at].iter().enumerate().filter(|(_, other)| have_one_sender(own, other));
+        let mut origins = candidates.map(|(at, other)| (at, origin(own, other)));
+        let Some((other, origin)) = origins.find(|(_, origin)| *origin != Origin::TwoServers) else { continue };
         let own = lists.remove(at);
         let other = &mut lists[other];
+        // The receivers of Farview have no such label. They take turns with those of Thanos during a move.
+        let are_labelled = has_receiver_label(&own) && has_receiver_label(other);
+        other.may_have_two_servers |= own.may_have_two_servers || origin == Origin::Either && are_labelled;
         let sources = own.source.into_iter().chain(other.source);
         other.source = sources.min_by_key(|source| (std::cmp::Reverse(source.replica.len()), *source));
         other.chunks.extend(own.chunks);

@@ -811,9 +811,11 @@ fn servers_with_a_receiver_each_stay_replicas_although_their_scrapes_are_late() 
         };
         let count = |offset: i64| {
             let first = pushed(Some(&[("receive_replica", "0")]), scrapes(1, 0));
-            read(vec![first, pushed(Some(&[("receive_replica", "1")]), scrapes(2, offset))], "count_over_time").len()
+            let second = pushed(Some(&[("receive_replica", "1")]), scrapes(2, offset));
+            let samples = read(vec![first, second], "count_over_time");
+            (samples.len(), samples.may_have_two_servers)
         };
-        assert_eq!([count(offset), count(15_000)], [80, 160], "{jitter} {offset}");
+        assert_eq!([count(offset), count(15_000)], [(80, false), (160, true)], "{jitter} {offset}");
     }
 }
 
@@ -839,6 +841,7 @@ fn windows_that_receivers_of_thanos_and_farview_have_divided_are_uncertain() {
         let chunks = [windows(&[(label, "a")], 0, 1.0), windows(&[], 30, 2.0)].concat();
         let sums = read(chunks.clone(), "sum_over_time");
         assert_eq!(sums.windows.iter().all(|window| window.is_uncertain), are_shares);
+        assert_eq!(read(chunks.clone(), "rate").windows.iter().all(|window| window.is_uncertain), are_shares);
         assert_eq!(read(chunks, "max_over_time").values.contains(&2.0), are_shares);
     }
 }

@@ -163,6 +163,7 @@ impl<'a> Sources<'a> {
     fn window(&self, piece: &Piece, t: i64, range: TimeRange) -> Option<Window> {
         let Piece { span, count, is_uncertain, .. } = *piece;
         let resolution = self.tracks[piece.track].resolution;
-        (t >= range.mint && span.mint <= range.maxt).then_some(Window { span, t, count, resolution, is_uncertain })
+        let window = Window { span, t, count, resolution, is_uncertain, has_deltas: self.has_deltas };
+        (t >= range.mint && span.mint <= range.maxt).then_some(window)
     }
 }

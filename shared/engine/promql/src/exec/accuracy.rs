@@ -1,4 +1,4 @@
-//! Annotations for results that downsampled data cannot give.
+//! Annotations for results that the stored data cannot give exactly.
 
 use crate::annotations::Annotations;
 use crate::ast::Span;
@@ -16,8 +16,15 @@ pub(super) struct ResolutionCheck {
 impl ResolutionCheck {
     /// Adds the annotations for the samples of one series.
     pub(super) fn annotate(&self, to: &Annotations, samples: &Samples) {
-        let Some(coarsest) = samples.windows.iter().map(|window| window.resolution).max() else { return };
         let Self { func, range, span } = self;
+        if samples.may_have_two_servers && matches!(func.as_str(), "sum_over_time" | "count_over_time") {
+            let text = format!(
+                "{func} counts the samples of receivers that take turns as those of one sender; if two servers write this series, \
+                 it counts twice, and they need a replica label"
+            );
+            to.info(*span, text);
+        }
+        let Some(coarsest) = samples.windows.iter().map(|window| window.resolution).max() else { return };
         if coarsest > sufficient_resolution(func, *range) {
             let need = if needs_raw_samples(func) { "raw samples" } else { "a longer range or finer data" };
             let minutes = coarsest / 60_000;
@@ -29,15 +36,13 @@ impl ResolutionCheck {
             );
         }
         let adds_samples = matches!(func.as_str(), "sum_over_time" | "count_over_time" | "avg_over_time");
-        if adds_samples && samples.windows.iter().any(|window| window.is_uncertain) {
+        let is_of_counter = matches!(func.as_str(), "rate" | "irate" | "increase");
+        let uncertain = samples.windows.iter().find(|window| window.is_uncertain);
+        if is_of_counter && uncertain.is_some_and(|window| window.has_deltas) {
+            to.warn(*span, format!("{func} may be too low where late deltas overlap a window of downsampled data"));
+        } else if uncertain.is_some() && (adds_samples || is_of_counter) {
             let cause = "late samples, or those of another receiver, overlap a window of downsampled data";
             to.info(*span, format!("{func} is an estimate where {cause}"));
-        }
-        // A counter has uncertain windows only if it consists of deltas.
-        if matches!(func.as_str(), "rate" | "irate" | "increase")
-            && samples.windows.iter().any(|window| window.is_uncertain)
-        {
-            to.warn(*span, format!("{func} may be too low where late deltas overlap a window of downsampled data"));
         }
         // These functions treat NaN in the same way in all resolutions.
         let is_exact = adds_samples || matches!(func.as_str(), "min" | "max" | "min_over_time" | "max_over_time");

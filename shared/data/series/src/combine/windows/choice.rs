@@ -74,8 +74,9 @@ impl Choice {
                 piece.span.maxt == end && own < full.max(count(&best) - 1.0) && !best.contains(piece)
             };
             self.outdated.extend(coarse.iter().filter(is_outdated).map(|piece| (piece.track, end)));
-            let may_lack_deltas = sources.has_deltas && (has_shares || has_repeated_replica(sources, finer, coarse));
-            best.iter_mut().for_each(|piece| piece.is_uncertain |= may_lack_deltas);
+            // The last scrape of the window may be in the other share.
+            let is_uncertain = has_shares || sources.has_deltas && has_repeated_replica(sources, finer, coarse);
+            best.iter_mut().for_each(|piece| piece.is_uncertain |= is_uncertain);
         } else if has_shares && matches!(sources.reading, Reading::Min | Reading::Max) {
             // Copies do not change an extreme.
             let omitted =

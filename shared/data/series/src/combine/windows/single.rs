@@ -59,6 +59,7 @@ fn read_all<'a>(chunks: impl Iterator<Item = &'a AggrChunk>, reading: Reading, o
                 count,
                 resolution,
                 is_uncertain: false,
+                has_deltas: false,
             });
         }
         out.timestamps.truncate(begin);
