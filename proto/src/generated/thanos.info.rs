@@ -200,6 +200,22 @@ pub struct FarviewSender {
     /// For each backlog that came too late for rules: the first and the last time of the results that may lack it.
     #[prost(int64, repeated, tag = "10")]
     pub late_backlogs: ::prost::alloc::vec::Vec<i64>,
+    /// The time by which the next scrape of one of its targets should have ended.
+    #[prost(int64, optional, tag = "11")]
+    pub next_scrape: ::core::option::Option<i64>,
+}
+/// A selector of a rule.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FarviewRuleInput {
+    /// The metric that the rule writes.
+    #[prost(string, tag = "1")]
+    pub result: ::prost::alloc::string::String,
+    /// The metric that it reads; empty if the selector does not name one.
+    #[prost(string, tag = "2")]
+    pub input: ::prost::alloc::string::String,
+    /// The time by which its ranges and offsets reach into the past, in ms.
+    #[prost(int64, tag = "3")]
+    pub reach: i64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FarviewDeletion {
@@ -286,6 +302,9 @@ pub struct FarviewShards {
     /// Set by rulers: the other external labels that members of their service have had.
     #[prost(message, repeated, tag = "26")]
     pub rule_member_labels: ::prost::alloc::vec::Vec<super::LabelSet>,
+    /// Set by rulers: the metrics that their rules read.
+    #[prost(message, repeated, tag = "27")]
+    pub rule_inputs: ::prost::alloc::vec::Vec<FarviewRuleInput>,
 }
 /// Generated client implementations.
 pub mod info_client {

@@ -134,6 +134,8 @@ pub struct Ledger {
     senders: BTreeMap<String, senders::Sender>,
     /// The senders whose backlogs came too late for rules, as the receivers announce them.
     late_backlogs: Vec<farview_storeapi::SenderInfo>,
+    /// The last result of [`Self::find_derived_results`].
+    derived_results: BTreeMap<String, i64>,
     expect_for: Duration,
     replica_labels: Vec<String>,
     started: SystemTime,
@@ -170,6 +172,7 @@ impl Ledger {
             declarations,
             senders: BTreeMap::new(),
             late_backlogs: Vec::new(),
+            derived_results: BTreeMap::new(),
             expect_for,
             replica_labels,
             started: now,
@@ -205,6 +208,7 @@ impl Ledger {
         self.unseen_shards = self.find_unseen_shards();
         self.shards_hint = self.find_shards_hint();
         self.observe_senders(now);
+        self.derived_results = self.find_derived_results();
     }
 
     fn record(&mut self, names: &[Name], now: SystemTime) {

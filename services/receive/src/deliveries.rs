@@ -412,6 +412,23 @@ mod tests {
     }
 
     #[test]
+    fn the_next_scrape_is_that_of_any_target_and_a_start_waits_for_it() {
+        let head = Head::new(0);
+        let add_target = |instance: &str, second: i64, last: i64| {
+            let labels = Labels::from_pairs([(METRIC_NAME, "up"), ("instance", instance), ("job", "node")]);
+            add_labels(&head, "a", &labels, minutes(0..=last).map(|time| time + second * 1_000), 1.0);
+        };
+        let at = |second: i64| announced(&deliveries(), &head, 20 * MINUTE + second * 1_000).unwrap();
+        add_target("first", 0, 20);
+        assert_eq!(at(1).time_to_next_scrape(), MINUTE);
+        add_target("next", 3, 19);
+        assert_eq!(at(1).time_to_next_scrape(), 13_000);
+        add_target("removed", 1, 18);
+        assert_eq!(at(1).time_to_next_scrape(), 13_000);
+        assert_eq!([15, 45].map(|second| at(second).backlog_after.is_some()), [false, true]);
+    }
+
+    #[test]
     fn a_sender_stays_steady_when_its_targets_are_replaced() {
         let head = Head::new(0);
         add_of_job(&head, ["up", "old"], (0..=27).map(|minute| minute * MINUTE), 1.0);

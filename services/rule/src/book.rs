@@ -9,6 +9,7 @@ use farview_promql::ast::Expr;
 use farview_promql::dependence::{KeptLabels, reaches};
 use farview_promql::parse::{Options, parse};
 use farview_rules::{ALERTS, ALERTS_FOR_STATE, Group, Rule, Strategy};
+use farview_storeapi::RuleInputs;
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -135,6 +136,7 @@ pub(crate) struct Book {
     pub(crate) rules: Vec<RuleEntry>,
     /// A hash of all expressions that does not depend on their order.
     pub(crate) expressions: u64,
+    pub(crate) inputs: RuleInputs,
 }
 
 /// Returns the numbers of the rules by their names.
@@ -241,6 +243,10 @@ impl Book {
             let own = self.groups[entry.group].rules.clone();
             for (selector, reach) in reaches(&expr) {
                 let metric = farview_model::metric_of(&selector.matchers);
+                let result = if entry.rule.alerting.is_some() { ALERTS } else { &entry.rule.name };
+                let longest =
+                    self.inputs.entry((result.to_owned(), metric.unwrap_or_default().to_owned())).or_default();
+                *longest = reach.max(*longest);
                 entry.reads_unknown_rules |= matches!(metric, None | Some(ALERTS | ALERTS_FOR_STATE));
                 let recorded = metric.filter(|name| recorders.contains_key(name));
                 entry.selectors.push((selector_text(&selector.matchers), recorded.map(str::to_owned)));

@@ -264,6 +264,7 @@ impl Ledger {
             labels: pseudonym::hide(&rules.labels, label),
             names: rules.names.iter().map(|name| pseudonym::of(name)).collect(),
             member_labels: Vec::new(),
+            inputs: BTreeMap::new(),
             ..*rules
         });
         Record { data: data.collect(), holes: holes.collect(), metric_names: Vec::new(), rules, ..record.clone() }

@@ -4,25 +4,71 @@
 //!
 //! For example, `west` has delivered late. `cluster:up{cluster="west"}` gets the info, and so does `up:sum{cluster="global"}`, because a rule
 //! can give its results any labels. `cluster:up{cluster="east"}` gets none if `east` is another sender or has a sidecar.
+//!
+//! A rule that reads `cluster:up[1h]` carries the error for another hour. Rulers announce what their rules read, so its results get the info
+//! for that much longer.
 
 use super::rulers::ALERTS;
 use super::{EndpointCriteria, Ledger};
 use farview_model::{Labels, METRIC_NAME, TimeRange};
 use farview_storeapi::{Notice, Role, SenderInfo, notice};
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of senders that one selector reports.
 const MAX_NOTICES: usize = 3;
 
+/// For each metric that rules write, the results of rules that these read, with the time by which they reach into their past in ms.
+type Inputs<'a> = BTreeMap<&'a str, Vec<(&'a str, i64)>>;
+
+/// Returns the time for which each result can depend on earlier results, in ms.
+fn total_reaches<'a>(inputs: &Inputs<'a>) -> BTreeMap<&'a str, i64> {
+    let mut found: BTreeMap<&str, i64> = BTreeMap::new();
+    // Each result is visited before and after its inputs. The first visit ends a cycle, which therefore counts once.
+    let mut open = Vec::from_iter(inputs.keys().map(|result| (*result, false)));
+    while let Some((result, has_inputs)) = open.pop() {
+        let own = inputs.get(result).into_iter().flatten();
+        if has_inputs {
+            let total = own.map(|(input, reach)| reach.saturating_add(found[input])).max();
+            found.insert(result, total.unwrap_or(0));
+        } else if let Entry::Vacant(entry) = found.entry(result) {
+            entry.insert(0);
+            open.push((result, true));
+            open.extend(own.map(|(input, _)| (*input, false)));
+        }
+    }
+    found
+}
+
 impl Ledger {
+    /// Returns the results that rules derive from earlier results, each with the time for which it depends on them, in ms.
+    pub(super) fn find_derived_results(&self) -> BTreeMap<String, i64> {
+        if self.late_backlogs.is_empty() {
+            return BTreeMap::new();
+        }
+        let names = BTreeSet::from_iter(self.result_names().chain([ALERTS, ""]));
+        let mut inputs = Inputs::new();
+        for ((result, input), reach) in self.records().flat_map(|record| &record.rules).flat_map(|rules| &rules.inputs)
+        {
+            if input.contains(':') || names.contains(input.as_str()) {
+                inputs.entry(result).or_default().push((input, *reach));
+            }
+        }
+        let derived = total_reaches(&inputs).into_iter().filter(|(_, reach)| *reach > 0);
+        derived.map(|(result, reach)| (result.to_owned(), reach)).collect()
+    }
+
     /// Describes the backlogs that the selected series may lack.
     pub(crate) fn late_backlogs(&self, criteria: &EndpointCriteria<'_>) -> Vec<Notice> {
         if self.late_backlogs.is_empty() || !self.may_select_results(criteria) {
             return Vec::new();
         }
+        let derived = self.derived_results.iter().filter(|(name, _)| criteria.matches_metric(name));
+        let reach = derived.map(|(_, reach)| *reach).max().unwrap_or(0);
+        let extended = |times: &TimeRange| TimeRange::new(times.mint, times.maxt.saturating_add(reach));
         let mut found: BTreeMap<&str, TimeRange> = BTreeMap::new();
         for sender in self.late_backlogs.iter().filter(|info| info.labels.get(METRIC_NAME).is_none()) {
-            let times = sender.late_backlogs.iter().copied().filter(|times| times.overlaps(criteria.range));
+            let times = sender.late_backlogs.iter().map(extended).filter(|times| times.overlaps(criteria.range));
             if let Some(times) = times.reduce(TimeRange::union).filter(|_| self.may_depend_on(sender, criteria)) {
                 let tenant = sender.labels.only(|name| self.tenant_label.as_deref() == Some(name));
                 let name = if criteria.may_match(&tenant) { &sender.name } else { "of another tenant" };
@@ -32,17 +78,21 @@ impl Ledger {
         found.into_iter().take(MAX_NOTICES).map(|(name, times)| notice::late_backlog(name, times)).collect()
     }
 
+    /// Returns the names of the rules and results that rulers and receivers announce.
+    fn result_names(&self) -> impl Iterator<Item = &str> {
+        let of_rulers = self.records().flat_map(|record| &record.rules).flat_map(|rules| &rules.names);
+        let of_receivers = self.late_backlogs.iter().filter_map(|info| info.labels.get(METRIC_NAME));
+        of_rulers.map(String::as_str).chain(of_receivers)
+    }
+
     /// Reports whether a request can select results of rules. Those of unknown or removed rules have a colon in their name, or the receivers
     /// announce that name.
     fn may_select_results(&self, criteria: &EndpointCriteria<'_>) -> bool {
         let mut of_name = criteria.matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME);
-        let of_rulers = self.records().flat_map(|record| &record.rules).flat_map(|rules| &rules.names);
-        let of_receivers = self.late_backlogs.iter().filter_map(|info| info.labels.get(METRIC_NAME));
-        let mut names = of_rulers.map(String::as_str).chain(of_receivers);
         !criteria.matchers.is_empty()
             && (criteria.matches_metric(ALERTS)
                 || of_name.any(|matcher| matcher.value().contains(':'))
-                || names.any(|name| criteria.matches_metric(name)))
+                || self.result_names().any(|name| criteria.matches_metric(name)))
     }
 
     /// Reports whether the selected results may be derived from the samples of a sender.
@@ -67,9 +117,40 @@ mod tests {
     use super::*;
     use crate::ledger::{Member, Name};
     use farview_model::Matcher;
-    use farview_storeapi::EndpointInfo;
+    use farview_storeapi::{EndpointInfo, RuleInputs, RuleSet, ShardsInfo};
     use std::sync::Arc;
     use std::time::{Duration, SystemTime};
+
+    #[test]
+    fn results_that_are_derived_over_a_range_get_the_info_for_that_long() {
+        let ruler = |address: &str, inputs: &[(&str, &str, i64)]| {
+            let inputs = inputs.iter().map(|(result, input, reach)| ((result.to_string(), input.to_string()), *reach));
+            let inputs = RuleInputs::from_iter(inputs);
+            let names = inputs.keys().map(|(result, _)| result.clone()).collect();
+            let rules = Some(RuleSet { names, inputs, ..RuleSet::default() });
+            let shards = Some(ShardsInfo { group: address.to_owned(), rules, ..ShardsInfo::default() });
+            let info = EndpointInfo { component: "rule".to_owned(), shards, ..EndpointInfo::default() };
+            Member::up(address, Arc::new(info))
+        };
+        let senders = vec![SenderInfo { late_backlogs: vec![TimeRange::new(10, 20)], ..SenderInfo::default() }];
+        let receiver = EndpointInfo { component: "receive".to_owned(), senders, ..EndpointInfo::default() };
+        let members = vec![
+            Member::up("r:1", Arc::new(receiver)),
+            ruler("a:1", &[("errors", "errors_total", 300), ("hourly", "errors", 100), ("own", "own", 7)]),
+            ruler("b:1", &[("daily", "hourly", 1_000), ("percent", "daily", 0), (ALERTS, "hourly", 0)]),
+        ];
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000);
+        let mut ledger = Ledger::new(Duration::from_mins(5), Vec::new(), now);
+        ledger.observe(&[Name { name: "all:1".to_owned(), members, ..Name::default() }], now);
+        for (metric, last) in [("errors", 20), ("hourly", 120), ("percent", 1_120), (ALERTS, 120), ("own", 27)] {
+            let matchers = [Matcher::equal(METRIC_NAME, metric)];
+            let count = |time| {
+                let range = TimeRange::new(time, time);
+                ledger.late_backlogs(&EndpointCriteria { matchers: &matchers, range, ..EndpointCriteria::ALL }).len()
+            };
+            assert_eq!([count(last), count(last + 1)], [1, 0], "{metric}");
+        }
+    }
 
     #[test]
     fn a_late_backlog_is_reported_for_the_results_that_may_lack_it() {

@@ -5,7 +5,8 @@
 //!
 //! A delay of under a minute causes no warning. But `rate(x[1m])` is empty by then, and would end an alert. A scrape that takes longer to
 //! arrive than those before it is therefore reported at once as an info, which rulers treat as missing data. The measure is the shortest
-//! delay of the last minutes, so a link that stalls again and again is reported each time.
+//! delay of the last minutes, so a link that stalls again and again is reported each time. The delay counts from the next scrape of any
+//! target. With 20 targets and an interval of a minute, one of them is due every three seconds.
 
 use super::{EndpointCriteria, Ledger, Missing};
 use farview_model::time::{rfc3339_seconds, unix_millis};
@@ -82,7 +83,10 @@ impl Sender {
         if self.delay(now) > NORMAL_DELAY {
             self.behind_at = Some(now);
         }
-        self.is_delayed = self.record_delay(now);
+        // A receiver that has not seen the last scrape still waits for it, or for an earlier one.
+        let caught_up = announced.iter().filter(|info| info.last_scrape == self.last_scrape);
+        let time_to_next = caught_up.map(|info| info.time_to_next_scrape()).filter(|time| *time > 0).min();
+        self.is_delayed = self.record_delay(time_to_next.unwrap_or(self.interval), now);
         // Receivers correct their guess when other senders turn out to have stopped too. The series leave them after an hour or more.
         let is_known = last_scrape.is_some() && (NORMAL_DELAY..IN_MEMORY_FOR).contains(&self.delay(now));
         let others = Vec::from_iter(announced.iter().flat_map(|info| &info.other_labels));
@@ -96,8 +100,8 @@ impl Sender {
         self.last_scrape.map_or(0, |last| now.saturating_sub(last).saturating_sub(self.interval))
     }
 
-    /// Returns whether the current delay is unusual.
-    fn record_delay(&mut self, now: i64) -> bool {
+    /// Returns whether the current delay is unusual. `time_to_next` is the time from the last scrape until the next one is due, in ms.
+    fn record_delay(&mut self, time_to_next: i64, now: i64) -> bool {
         let Some(last) = self.last_scrape else { return false };
         let age = now.saturating_sub(last).max(0);
         let (began, shortest) = self.ages.get_or_insert((now, [age; 3]));
@@ -107,7 +111,7 @@ impl Sender {
         }
         shortest[2] = shortest[2].min(age);
         let usual = shortest.iter().copied().fold(age, i64::min);
-        self.delay(now) > usual.saturating_add(UNUSUAL_BY)
+        age.saturating_sub(time_to_next) > usual.saturating_add(UNUSUAL_BY)
     }
 
     fn last_arrival(&self) -> Option<(i64, String)> {
@@ -351,6 +355,25 @@ mod tests {
             assert!(reported.is_empty(), "{usual} {batch}: {reported:?}");
             let silence = Vec::from_iter((5..300).step_by(5).filter(|seconds| !is_delayed(1_200 + seconds, 1_200)));
             assert!(silence.iter().all(|seconds| *seconds <= 25), "{usual} {batch}: {silence:?}");
+        }
+    }
+
+    #[test]
+    fn a_stall_counts_from_the_next_scrape_of_any_target() {
+        let announced = |last: i64, next: Option<i64>| SenderInfo {
+            last_scrape: Some(last),
+            next_scrape: next,
+            interval: MINUTE,
+            is_steady: true,
+            ..SenderInfo::default()
+        };
+        for (next, reported_at) in [(Some(13_000), 24), (None, 71)] {
+            let mut sender = Sender::default();
+            let first = (0..100).find(|second| {
+                sender.update(&[&announced(0, next), &announced(-9_000, Some(1_000))], second * 1_000);
+                sender.is_delayed
+            });
+            assert_eq!(first, Some(reported_at));
         }
     }
 

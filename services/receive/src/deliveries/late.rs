@@ -177,6 +177,12 @@ impl LateBacklogs {
         let metrics = &mut senders.entry(RESULTS.to_owned()).or_default().metrics;
         if metrics.len() < MAX_RESULTS && metrics.insert(metric.to_owned()) {
             *is_stored = false;
+            if metrics.len() == MAX_RESULTS {
+                tracing::warn!(
+                    "{MAX_RESULTS} recorded metrics have no colon in their name; further ones get the info about a late backlog only \
+                     if their ruler is an endpoint of the query services"
+                );
+            }
         }
     }
 

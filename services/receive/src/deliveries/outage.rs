@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Delay beyond the scrape interval from which a sender is late, in ms. Query services report it only after [`MIN_PAUSE`].
 const LATE_AFTER: i64 = 45_000;
-/// Delay beyond the scrape interval from which it counts as brief, or as caused by the start of a receiver. Prometheus sends a batch after 5 seconds.
+/// Delay of the next scrape from which it counts as brief, or as caused by the start of a receiver. Prometheus sends a batch after 5 seconds.
 const DELAYED_AFTER: i64 = 7_000;
 /// Maximum number of other label sets of a sender.
 const MAX_OTHERS: usize = 16;
@@ -47,6 +47,11 @@ pub(super) struct Outage {
     earlier_gaps: Option<i64>,
 }
 
+/// Returns the age of its last scrape beyond which a sender is late, in ms. `late_after` is [`LATE_AFTER`] or [`DELAYED_AFTER`].
+fn longest_silence(info: &SenderInfo, late_after: i64) -> i64 {
+    late_after + if late_after == DELAYED_AFTER { info.time_to_next_scrape() } else { info.interval }
+}
+
 impl Outage {
     /// Returns the outage of a steady sender that is late. `early` is its oldest sample that has arrived while this member started.
     pub(super) fn of(info: &SenderInfo, has_started: bool, early: Option<i64>, now: i64) -> Option<Self> {
@@ -55,7 +60,7 @@ impl Outage {
         let is_brief = now - began <= info.interval + LATE_AFTER;
         let late_after = if is_after_start || is_brief { DELAYED_AFTER } else { LATE_AFTER };
         let outage = Self { began, late_after, is_after_start, ..Self::new(info, now) };
-        (now - began > info.interval + late_after).then_some(outage)
+        (now - began > longest_silence(info, late_after)).then_some(outage)
     }
 
     /// Creates one for a sender that is not late.
@@ -91,7 +96,7 @@ impl Outage {
     fn is_late(&self, info: &SenderInfo, now: i64) -> bool {
         // The usual delay of a sender may be longer than `DELAYED_AFTER`.
         let limit = if info.last_scrape == Some(self.began) { self.late_after } else { LATE_AFTER };
-        info.last_scrape.is_some_and(|last| now - last > info.interval + limit)
+        info.last_scrape.is_some_and(|last| now - last > longest_silence(info, limit))
     }
 
     /// Returns whether a search is needed. `is_due` tells that the last one is some seconds ago.

@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const STEADY_AFTER: i64 = 15 * 60_000;
 /// Time after which a metric that all targets lack counts as dropped by relabelling, in ms.
 const RELABELLED_AFTER: i64 = 15 * 60_000;
+/// The default scrape timeout, in ms. A sample has the time at which its scrape began.
+const SCRAPE_TIMEOUT: i64 = 10_000;
 /// Maximum number of jobs of a sender whose intervals are compared.
 pub(super) const MAX_JOBS: usize = 16;
 
@@ -69,6 +71,14 @@ fn stuck_at(going: &[Target<'_>], now: i64) -> Option<i64> {
     running.map(|all| end_of_queue(all, now)).collect::<Option<Vec<_>>>()?.into_iter().max()
 }
 
+/// Returns the time by which the scrape after the one at `last_scrape` should have ended. `intervals` has those of the jobs, in ms.
+fn next_scrape(going: &[Target<'_>], intervals: &BTreeMap<&str, i64>, last_scrape: i64) -> Option<i64> {
+    let due = going.iter().filter_map(|target| Some(target.last() + intervals.get(target.job())?));
+    // A target that has been overtaken was removed, or has a slow queue.
+    let next = due.filter(|due| *due > last_scrape).min()?;
+    Some((next + SCRAPE_TIMEOUT).min(last_scrape + intervals.values().min()?))
+}
+
 pub(super) fn describe(all: &[Target<'_>], now: i64) -> SenderInfo {
     let (ended, mut going): (Vec<Target<'_>>, Vec<_>) = all.iter().partition(|target| target.series.has_ended());
     // A stray sample from the future must not hide that the scrapes have stopped.
@@ -91,22 +101,25 @@ pub(super) fn describe(all: &[Target<'_>], now: i64) -> SenderInfo {
     // The oldest one may be that of a replica which has stopped before it was steady.
     let running = going.iter().find(|target| last_scrape - target.last() <= MIN_PAUSE).and_then(Rhythm::of);
     let mut jobs = BTreeSet::new();
-    going.retain(|target| jobs.len() < MAX_JOBS && jobs.insert(target.job()));
+    let oldest = Vec::from_iter(going.iter().filter(|target| jobs.len() < MAX_JOBS && jobs.insert(target.job())));
+    let rhythms = BTreeMap::from_iter(oldest.iter().filter_map(|target| Some((target.job(), Rhythm::of(target)?))));
     // The targets may be the successors of steady ones, for example after the agent has got another replica label.
     let began = going.first().map_or(last_scrape, Target::first);
     let earlier = all.iter().filter(|target| target.first() < began && target.last() >= began - MIN_PAUSE);
     let predecessor = earlier.min_by_key(|target| target.first()).and_then(Rhythm::of);
-    let all = Vec::from_iter(going.iter().filter_map(Rhythm::of));
-    info.is_steady = all.iter().chain(&predecessor).chain(&running).any(|one| one.is_steady);
-    info.is_steady = info.is_steady || !all.is_empty() && going.iter().any(was_steady);
+    info.is_steady = rhythms.values().chain(&predecessor).chain(&running).any(|one| one.is_steady);
+    info.is_steady = info.is_steady || !rhythms.is_empty() && oldest.into_iter().any(was_steady);
     info.backlog_after = stuck_at.filter(|_| info.is_steady);
-    info.interval = all.iter().filter_map(|one| one.interval).min().unwrap_or(0);
+    let intervals = BTreeMap::from_iter(rhythms.iter().filter_map(|(job, one)| Some((*job, one.interval?))));
+    info.interval = intervals.values().copied().min().unwrap_or(0);
+    info.next_scrape = next_scrape(&going, &intervals, last_scrape);
     // After an outage, the newest scrape may overtake the backlog.
     let open_pause = |one: &Rhythm| one.pause.filter(|pause| now - pause.maxt < BACKLOG_WITHIN);
-    if let Some(pauses) = all.iter().map(open_pause).collect::<Option<Vec<_>>>()
+    if let Some(pauses) = rhythms.values().map(open_pause).collect::<Option<Vec<_>>>()
         && let Some(before) = pauses.iter().map(|pause| pause.mint).max()
     {
         info.last_scrape = Some(before);
+        info.next_scrape = None;
         info.last_end = None;
     }
     info

@@ -82,6 +82,7 @@ impl Info for RulerInfo {
             expressions: book.expressions,
             started: self.shared.history.earlier.started,
             member_labels: self.shared.history.earlier.of_members.lock().clone(),
+            inputs: book.inputs.clone(),
         });
         let data_version = JournalTimeline::version(shards.slots);
         let mut info = EndpointInfo {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use farview_model::{Deletion, ENGINE_VERSION, Labels, OpenDeletion, Slots, TimeRange};
 use farview_proto::farview::LeafInfo;
 use farview_proto::thanos::info;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use tonic::Status;
 use tonic::body::Body;
@@ -178,7 +178,13 @@ pub struct RuleSet {
     pub started: i64,
     /// The other external labels that members of its service have had. It continues their groups.
     pub member_labels: Vec<Labels>,
+    /// The metrics that the rules read.
+    pub inputs: RuleInputs,
 }
+
+/// For each metric that rules write and each one that they read for it, the time by which they reach into its past, in ms. The second name
+/// is empty for a selector without one.
+pub type RuleInputs = BTreeMap<(String, String), i64>;
 
 /// The blocks that a member has taken over from its volume. Times are in ms.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -382,6 +388,11 @@ impl EndpointInfo {
                         expressions: shards.rule_expressions,
                         started: shards.rule_started,
                         member_labels: shards.rule_member_labels.iter().map(labels_from_proto).collect(),
+                        inputs: shards
+                            .rule_inputs
+                            .into_iter()
+                            .map(|one| ((one.result, one.input), one.reach))
+                            .collect(),
                     }),
                 })
             }),
@@ -472,6 +483,12 @@ impl EndpointInfo {
                         .iter()
                         .flat_map(|rules| &rules.member_labels)
                         .map(labels_to_proto)
+                        .collect(),
+                    rule_inputs: shards
+                        .rules
+                        .iter()
+                        .flat_map(|rules| rules.inputs.clone())
+                        .map(|((result, input), reach)| info::FarviewRuleInput { result, input, reach })
                         .collect(),
                     rule_names: shards.rules.iter().flat_map(|rules| &rules.names).cloned().collect(),
                     inherited: shards

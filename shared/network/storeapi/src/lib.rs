@@ -46,7 +46,9 @@ pub use client::{CallOptions, FrameStream, StoreClient};
 pub use error::StoreError;
 pub use frame::{DecodedFrame, Frame};
 pub use holding::{Extent, Holding};
-pub use info::{Component, EndpointInfo, InfoOptions, Inherited, Role, RuleSet, ShardsInfo, StoreInfo, TsdbInfo};
+pub use info::{
+    Component, EndpointInfo, InfoOptions, Inherited, Role, RuleInputs, RuleSet, ShardsInfo, StoreInfo, TsdbInfo,
+};
 pub use missing::MissingData;
 pub use notice::{Cause, Notice};
 pub use request::{LabelsRequest, PartialResponse, QueryHints, SelectRequest, ShardInfo};

@@ -13,6 +13,8 @@ pub struct SenderInfo {
     pub labels: Labels,
     /// The time of its last `up` in a series that has not ended.
     pub last_scrape: Option<i64>,
+    /// The time by which the next scrape of one of its targets should have ended. Earlier versions do not announce it.
+    pub next_scrape: Option<i64>,
     /// The time of the last stale marker that ends a series `up`.
     pub last_end: Option<i64>,
     /// The scrape interval, in ms.
@@ -33,12 +35,18 @@ impl SenderInfo {
     /// The component of a sender in [`MissingData`](crate::MissingData).
     pub const COMPONENT: &'static str = "sender";
 
+    /// Returns the time from its last scrape until the next one is due, in ms. With several targets, that is less than the interval.
+    pub fn time_to_next_scrape(&self) -> i64 {
+        self.next_scrape.zip(self.last_scrape).map_or(self.interval, |(next, last)| next.saturating_sub(last))
+    }
+
     pub(crate) fn from_proto(sender: FarviewSender) -> Self {
         let late = sender.late_backlogs.as_chunks().0.iter();
         Self {
             name: sender.name,
             labels: sender.labels.as_ref().map(labels_from_proto).unwrap_or_default(),
             last_scrape: sender.last_scrape,
+            next_scrape: sender.next_scrape,
             last_end: sender.last_end,
             interval: sender.interval,
             is_steady: sender.is_steady,
@@ -54,6 +62,7 @@ impl SenderInfo {
             name: self.name.clone(),
             labels: Some(labels_to_proto(&self.labels)),
             last_scrape: self.last_scrape,
+            next_scrape: self.next_scrape,
             last_end: self.last_end,
             interval: self.interval,
             is_steady: self.is_steady,
