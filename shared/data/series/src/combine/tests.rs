@@ -844,6 +844,14 @@ fn windows_that_receivers_of_thanos_and_farview_have_divided_are_uncertain() {
         assert_eq!(read(chunks.clone(), "rate").windows.iter().all(|window| window.is_uncertain), are_shares);
         assert_eq!(read(chunks, "max_over_time").values.contains(&2.0), are_shares);
     }
+    let mut merged = windows(&[("sender", "a")], 0, 1.0);
+    for source in merged.iter_mut().flat_map(|chunk| &mut chunk.source) {
+        Arc::make_mut(source).is_of_thanos_receiver = true;
+    }
+    let chunks = [merged, windows(&[("sender", "a")], 30, 1.0)].concat();
+    for func in ["count_over_time", "rate"] {
+        assert!(read(chunks.clone(), func).windows.iter().all(|window| window.is_uncertain), "{func}");
+    }
 }
 
 #[test]

@@ -53,7 +53,8 @@ impl Choice {
         let agrees =
             |piece: &Piece| (piece.span, piece.count) == (first.span, first.count) && piece.count >= piece.full;
         let has_shares = may_have_shares(sources, coarse);
-        if finer.is_empty() && !has_shares && coarse[1..].iter().all(agrees) {
+        let has_merged_shares = may_have_merged_shares(sources, coarse);
+        if finer.is_empty() && !has_shares && !has_merged_shares && coarse[1..].iter().all(agrees) {
             return self.pieces.push(first);
         }
         let most = |pieces: &[Piece]| pieces.iter().map(|piece| piece.full).fold(0.0, f64::max);
@@ -87,6 +88,7 @@ impl Choice {
         } else if count(&best) < full || full == 0.0 || has_repeated_replica(sources, finer, coarse) {
             add_late(sources, finer, coarse, full, &mut best);
         }
+        best.iter_mut().for_each(|piece| piece.is_uncertain |= has_merged_shares);
         best.sort_by_key(|piece| piece.span.maxt);
         self.pieces.append(&mut best);
     }
@@ -118,6 +120,15 @@ fn may_have_shares(sources: &Sources<'_>, coarse: &[Piece]) -> bool {
     };
     let mut of_thanos = coarse.iter().filter(|piece| sources.tracks[piece.track].is_of_thanos_receiver);
     of_thanos.any(|own| coarse.iter().any(|other| other.span.overlaps(own.span) && lacks_label(own, other)))
+}
+
+/// Like [`may_have_shares`], after a compactor has removed the label of Thanos' receivers. Their pieces then look like late samples.
+fn may_have_merged_shares(sources: &Sources<'_>, coarse: &[Piece]) -> bool {
+    let is_of_thanos = |piece: &&Piece| sources.tracks[piece.track].is_of_thanos_receiver;
+    let is_beside = |own: &Piece, other: &Piece| {
+        !is_of_thanos(&other) && other.span.overlaps(own.span) && is_one_stream(sources, [own.track, other.track])
+    };
+    coarse.iter().filter(is_of_thanos).any(|own| coarse.iter().any(|other| is_beside(own, other)))
 }
 
 /// Returns whether receivers of Thanos may lack different samples of a total, as during a rolling restart. Equal windows at an end of the
