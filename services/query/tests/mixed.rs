@@ -498,3 +498,20 @@ async fn a_query_service_above_learns_that_its_request_needs_a_tenant() {
         assert_eq!(answer.is_err_and(|error| error.message().contains("names no tenant")), is_refused);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ruler_that_asks_over_grpc_learns_that_it_gets_only_the_default_tenant() {
+    use farview_proto::thanos::{QueryRequest, query_client::QueryClient, query_response};
+
+    let mut info = info(&[("cluster", "c")]);
+    info.label_sets.extend(["default-tenant", "shop"].map(|tenant| Labels::from_pairs([("tenant_id", tenant)])));
+    let store = store(info, answers(Vec::new())).await;
+    let query = query(&[&store], &["--query.enforce-tenancy"]).await;
+    let mut client = QueryClient::connect(format!("http://{}", query.grpc)).await.unwrap();
+    let request = |text: &str| QueryRequest { query: text.to_owned(), time_seconds: 1_050, ..QueryRequest::default() };
+    assert!(client.query(request("up")).await.unwrap_err().message().contains("names no tenant"));
+    assert!(client.query(request("up{tenant_id='default-tenant'}")).await.is_ok());
+    let partial = QueryRequest { enable_partial_response: true, ..request("up") };
+    let first = client.query(partial).await.unwrap().into_inner().message().await.unwrap().unwrap().result;
+    assert!(matches!(first, Some(query_response::Result::Warnings(text)) if text.contains("names no tenant")));
+}

@@ -22,7 +22,7 @@ use farview_proto::thanos::info::info_server::{Info, InfoServer};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse};
 use farview_storeapi::federated::{Caller, FederatedApis, FederatedServer, WithWarnings};
 use farview_storeapi::{
-    AnswerLimits, AnswerWriter, EndpointInfo, Frame, LabelsAnswer, LabelsRequest, Notice, PartialResponse,
+    AnswerLimits, AnswerWriter, EndpointInfo, Frame, LabelsAnswer, LabelsRequest, Notice, PartialResponse, Role,
     SelectRequest, SelectStream, Stop, Store, StoreError, StoreInfo, StoreServer, TsdbInfo,
 };
 use farview_storeapi::{fingerprints, server};
@@ -46,6 +46,15 @@ pub(crate) struct Grpc {
     settings: u64,
     /// Maximum number of aggregations that are evaluated for other query services at a time.
     leaf_concurrency: usize,
+}
+
+/// The properties of a request that tell whether it is meant for the default tenant.
+struct TenantCheck<'a> {
+    selectors: Vec<&'a [Matcher]>,
+    partial_response: PartialResponse,
+    takes_infos: bool,
+    /// Whether it is a query without any tenant, as rulers send it. An empty answer would end their alerts.
+    is_ruler: bool,
 }
 
 /// Returns a server with all gRPC APIs.
@@ -90,19 +99,34 @@ impl Grpc {
         }
     }
 
-    /// Describes the problem if a request names no tenant, and others than the default one have data. Thanos would return all series.
-    fn forgotten_tenant(&self, run: &QueryRun, request: &SelectRequest) -> Option<Notice> {
-        let own = run.tenant.enforced.as_ref().filter(|_| run.tenant.id == self.tenancy.default_tenant)?;
+    /// Reports that a request names no tenant, if others than the default one have data. Thanos would return all series.
+    ///
+    /// # Errors
+    /// If the request allows no partial response, and the data of the default tenant are probably not what it asks for.
+    fn check_tenant(&self, run: &QueryRun, request: &TenantCheck<'_>) -> Result<(), StoreError> {
+        let own = run.tenant.enforced.as_ref().filter(|_| run.tenant.id == self.tenancy.default_tenant);
+        let Some(own) = own else { return Ok(()) };
         let announced = self.endpoints.announcements();
         let tenants =
             Vec::from_iter(announced.iter().flat_map(|info| &info.label_sets).filter_map(|set| set.get(own.name())));
-        let is_named =
-            request.matchers.iter().any(|matcher| matcher.name() == own.name() && matcher.value() == own.value());
-        tenants.iter().find(|tenant| !is_named && **tenant != own.value())?;
+        let mut of_sidecars =
+            announced.iter().filter(|info| info.role() == Role::Sidecar).flat_map(|info| &info.label_sets);
+        let hides_data = tenants.iter().any(|tenant| *tenant != own.value())
+            || request.is_ruler && of_sidecars.any(|set| set.get(own.name()).is_none());
+        let is_own = |matcher: &Matcher| matcher.name() == own.name() && matcher.value() == own.value();
+        if !hides_data || request.selectors.iter().all(|matchers| matchers.iter().any(is_own)) {
+            return Ok(());
+        }
         let text = "the request names no tenant, and --query.enforce-tenancy hides the series of all but the default one; name a tenant, or \
              enforce tenancy only in the query service at the top";
-        let may_be_intended = tenants.contains(&own.value()) && request.takes_infos;
-        Some(if may_be_intended { Notice::info(text) } else { Notice::warning(text) })
+        match request.partial_response {
+            _ if tenants.contains(&own.value()) && request.takes_infos && !request.is_ruler => {
+                run.add_info(Notice::info(text))
+            }
+            PartialResponse::Abort => return Err(StoreError::new(ErrorKind::Invalid, text)),
+            PartialResponse::Warn => run.warn(text.to_owned()),
+        }
+        Ok(())
     }
 
     fn run(&self, partial: PartialResponse, tenant: &str) -> Result<Arc<QueryRun>, StoreError> {
@@ -118,13 +142,9 @@ impl Grpc {
 impl Store for Grpc {
     async fn select(&self, mut request: SelectRequest) -> Result<SelectStream, StoreError> {
         let run = self.run(request.partial_response, &request.tenant)?;
-        if let Some(notice) = self.forgotten_tenant(&run, &request) {
-            match request.partial_response {
-                _ if notice.is_info => run.add_info(notice),
-                PartialResponse::Abort => return Err(StoreError::new(ErrorKind::Invalid, notice.text)),
-                PartialResponse::Warn => run.warn(notice.text),
-            }
-        }
+        let SelectRequest { partial_response, takes_infos, .. } = request;
+        let selectors = vec![&request.matchers[..]];
+        self.check_tenant(&run, &TenantCheck { selectors, partial_response, takes_infos, is_ruler: false })?;
         let (mut answer, frames) = AnswerWriter::new(&request, self.limits);
         let (shard, takes_infos) = (request.shard.take(), request.takes_infos);
         // Shards are filtered here, because some stores do not support them. The limit applies to the filtered series.
