@@ -203,6 +203,20 @@ async fn only_the_configured_header_of_a_frontend_names_the_tenant() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_frontend_passes_the_tenant_header_of_its_query_service_on_only_if_it_is_told_to() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = ["--query.enforce-tenancy", "--query.tenant-header=X-Org", "--receive.default-tenant-id=bank"];
+    let (all, url) = start_all(dir.path(), &flags).await;
+    push(&url, now()).await;
+    let downstream = format!("--query-frontend.downstream-url={}", all.url());
+    let frontend = start(dir.path(), "query-frontend", std::slice::from_ref(&downstream)).await;
+    until("the tenant sees its series", async || sees_bank(&frontend, "shop", "bank").await).await;
+    assert!(!sees_bank(&frontend, "bank", "shop").await);
+    let flags = [downstream, "--query-frontend.forward-header=X-Org".to_owned()];
+    assert!(sees_bank(&start(dir.path(), "query-frontend", &flags).await, "bank", "shop").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn reading_everything_and_administering_are_separate_rights() {
     let dir = tempfile::tempdir().unwrap();
     let users = "users: [{name: tenant, token: tenant, query: [default-tenant]}, {name: any, token: any, query: ['*']},

@@ -25,12 +25,49 @@ use url::Url;
 
 /// The headers that belong to a connection.
 const HOP_HEADERS: [&str; 7] = ["connection", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade", "host"];
+/// The headers of a request that are always passed on. A name that ends with a hyphen is a prefix. Any other header may be the one in which
+/// the query service expects the tenant.
+const FORWARDED_HEADERS: [&str; 24] = [
+    "accept",
+    "accept-",
+    "access-control-",
+    "authorization",
+    "b3",
+    "cache-control",
+    "content-",
+    "cookie",
+    "host",
+    "if-",
+    "origin",
+    "referer",
+    "sec-fetch-",
+    "traceparent",
+    "tracestate",
+    "uber-trace-id",
+    "user-agent",
+    "x-b3-",
+    "x-dashboard-uid",
+    "x-grafana-user",
+    "x-panel-id",
+    "x-prometheus-",
+    "x-request-id",
+    "x-rule-uid",
+];
+/// The headers with which proxies describe the original request.
+const PROXY_HEADERS: [&str; 4] = ["x-forwarded-for", "x-forwarded-host", "x-forwarded-prefix", "x-forwarded-proto"];
 const IDLE_CONNECTIONS: usize = 100;
 /// The header in which a query service gets the tenant.
 pub(super) const TENANT: &str = "thanos-tenant";
 /// Parts of the names of the flags that have an effect here.
-const USED_FLAGS: [&str; 6] =
-    ["downstream-", "tenant-header", "default-tenant-id", "max-query-length", "partial-response", "default-time-range"];
+const USED_FLAGS: [&str; 7] = [
+    "downstream-",
+    "forward-header",
+    "tenant-header",
+    "default-tenant-id",
+    "max-query-length",
+    "partial-response",
+    "default-time-range",
+];
 
 /// The part of `--query-frontend.downstream-tripper-config` that has an effect. The other keys tune the connections of Go.
 #[derive(Default, serde::Deserialize)]
@@ -100,6 +137,17 @@ struct Downstream {
     disable_cors: bool,
 }
 
+impl Downstream {
+    fn forwards(&self, header: &HeaderName) -> bool {
+        let name = header.as_str();
+        let flags = &self.flags;
+        let mut named = flags.forward_headers.iter().chain(&flags.org_headers).chain(&flags.user_header);
+        FORWARDED_HEADERS.iter().any(|known| name == *known || known.ends_with('-') && name.starts_with(known))
+            || PROXY_HEADERS.contains(&name)
+            || named.any(|known| known.eq_ignore_ascii_case(name))
+    }
+}
+
 fn without_hops(mut headers: HeaderMap) -> HeaderMap {
     HOP_HEADERS.into_iter().for_each(|name| drop(headers.remove(name)));
     headers
@@ -119,7 +167,10 @@ async fn forward(State(downstream): State<Arc<Downstream>>, request: Request) ->
     }
     // Only the configured header counts. Any client can send the usual one.
     let tenant = head.headers.get(&downstream.tenant_header).filter(|value| !value.is_empty());
-    match tenant.or(downstream.default_tenant.as_ref()).cloned() {
+    let tenant = tenant.or(downstream.default_tenant.as_ref()).cloned();
+    let forwarded = head.headers.iter().filter(|(name, _)| downstream.forwards(name));
+    head.headers = forwarded.map(|(name, value)| (name.clone(), value.clone())).collect();
+    match tenant {
         Some(tenant) => {
             head.headers.insert(downstream.tenant_header.clone(), tenant.clone());
             head.headers.insert(TENANT, tenant)

@@ -100,6 +100,9 @@ pub(crate) struct FrontendFlags {
     /// HTTP header that identifies an organisation in the log of slow queries. Repeatable.
     #[arg(long = "query-frontend.org-id-header", value_name = "HEADER")]
     pub(crate) org_headers: Vec<String>,
+    /// HTTP header that `farview query-frontend` passes on, besides the standard ones and those of Grafana. Repeatable.
+    #[arg(long = "query-frontend.forward-header", value_name = "HEADER")]
+    pub(crate) forward_headers: Vec<String>,
     /// The same as --query.enable-x-functions.
     #[arg(long = "query-frontend.enable-x-functions")]
     pub(crate) frontend_x_functions: bool,
@@ -125,9 +128,6 @@ impl PairSpec for Tripper {
 /// Flags of Thanos' query frontend that have no effect in Farview.
 #[derive(Debug, Args)]
 struct AcceptedFrontendFlags {
-    /// Accepted for compatibility with Thanos: the frontend passes all headers on.
-    #[arg(long = "query-frontend.forward-header", hide = true)]
-    forward_headers: Vec<String>,
     /// Accepted for compatibility with Thanos: responses are compressed if the client accepts it.
     #[arg(long = "query-frontend.compress-responses", hide = true)]
     compress_responses: bool,
