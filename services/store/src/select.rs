@@ -63,6 +63,9 @@ const VALUE_COST: usize = 48;
 /// Maximum number of blocks whose labels are read concurrently.
 const LABELS_AT_ONCE: usize = 64;
 
+/// Time beyond `--min-time` and `--max-time` for which chunks are still sent, in ms.
+const LIMIT_MARGIN: i64 = 15 * 60_000;
+
 /// Limits for each request.
 #[derive(Debug, Clone)]
 pub(crate) struct Limits {
@@ -111,6 +114,13 @@ impl Limits {
     /// Returns the time range that is currently served, in ms.
     pub(crate) fn range(&self) -> TimeRange {
         self.range_within(0)
+    }
+
+    /// Returns the part of a requested range whose chunks are sent. Query services choose a store by the limits that it has announced some
+    /// seconds ago, and the clocks of stores differ, so there is a margin.
+    fn with_margin(&self, requested: TimeRange) -> TimeRange {
+        let TimeRange { mint, maxt } = self.range();
+        requested.intersect(TimeRange::new(mint.saturating_sub(LIMIT_MARGIN), maxt.saturating_add(LIMIT_MARGIN)))
     }
 
     /// Returns the times that are served now or within the next `span` ms. Relative limits move.
@@ -271,7 +281,8 @@ impl BucketStore {
         }
         let _permit = self.acquire_permit().await?;
         let lazy_config = self.limits.lazy_config;
-        let (range, started) = (request.range, Instant::now());
+        let range = self.limits.with_margin(request.range);
+        let started = Instant::now();
         let set = self.blocks.load_full();
         let rollups =
             rollups::for_labels(&set.rollups, request, range.intersect(self.limits.range()), lazy_config).await;
@@ -411,7 +422,8 @@ impl Store for BucketStore {
             (budget.left() / 8 / (plan.blocks.len() + expired.substitutes.len() + 1) as u64).min(4 << 20);
         let (answer, frames) = AnswerWriter::new(&request, self.limits.answer);
         let task = Arc::new(Request {
-            range: request.range,
+            // The blocks of roll-ups are chosen by the limits, and have to be read as a whole.
+            range: if request.is_for_rollups() { request.range } else { self.limits.with_margin(request.range) },
             select: request,
             started: Instant::now(),
             budget,

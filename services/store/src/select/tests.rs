@@ -95,6 +95,19 @@ async fn latency_is_four_round_trips_for_any_number_of_series() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_time_limits_apply_within_a_block() {
+    let root = tempfile::tempdir().unwrap();
+    blocks::write_range(root.path(), 0..12, 1, &[("cluster", "east")]);
+    let (mut store, _line) = far(root.path(), 8 << 20).await;
+    store.limits.min_time = "1970-01-01T10:00:00Z".parse().unwrap();
+    store.limits.max_time = "1970-01-01T12:00:00Z".parse().unwrap();
+    let all = SelectRequest::new(TimeRange::ALL, vec![Matcher::equal("__name__", "requests_total")]);
+    let Some(Ok(Frame::Series(series))) = store.select(all).await.unwrap().next().await else { panic!("no series") };
+    let minutes = Vec::from_iter(series[0].chunks.iter().map(|chunk| chunk.mint / 60_000));
+    assert_eq!(minutes, [570, 600, 630, 660, 690, 720]);
+}
+
 /// The unneeded data between the series are also read, and must count.
 #[tokio::test(start_paused = true)]
 async fn scattered_series_fit_into_the_memory_of_a_request() {
