@@ -12,8 +12,9 @@ use tokio::time::Instant;
 
 /// Minimum time between two reads of the file.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const ROLE: &str = "role_arn";
 /// The keys with which a profile gets its credentials from somewhere else.
-const UNSUPPORTED: [&str; 4] = ["role_arn", "credential_process", "sso_session", "sso_start_url"];
+const UNSUPPORTED: [&str; 4] = [ROLE, "credential_process", "sso_session", "sso_start_url"];
 
 /// A profile with keys.
 #[derive(Debug)]
@@ -33,21 +34,24 @@ impl Profile {
             |variable: &str, usual| env.get(variable).map(PathBuf::from).or_else(|| in_home(usual)).unwrap_or_default();
         let name = env.get("aws_profile").map_or("default", String::as_str).to_owned();
         let paths = [file("aws_shared_credentials_file", "credentials"), file("aws_config_file", "config")];
-        for path in paths.iter().take(if is_sdk { 2 } else { 1 }) {
-            if let Some(keys) = keys(path, &name) {
-                return Ok(Some(Self { path: path.clone(), name, known: Mutex::new((Instant::now(), keys)) }));
-            }
-        }
-        for path in paths.iter().filter(|_| is_sdk || env.contains_key("aws_profile")) {
-            if let Some(key) = section(path, &name).keys().find(|key| UNSUPPORTED.contains(&key.as_str())) {
-                let advice = "write keys into the credentials file, or use a web identity or the role of the machine";
+        let mut with_keys = paths.iter().take(if is_sdk { 2 } else { 1 });
+        let found = with_keys.find_map(|path| Some((path.clone(), keys(path, &name)?)));
+        // In the SDK, a role takes precedence over the keys of its profile.
+        let unsupported: &[&str] = match found {
+            Some(_) if is_sdk => &[ROLE],
+            None if is_sdk || env.contains_key("aws_profile") => &UNSUPPORTED,
+            _ => &[],
+        };
+        for path in &paths {
+            if let Some(key) = section(path, &name).keys().find(|key| unsupported.contains(&key.as_str())) {
+                let advice = "use a profile that has only keys, a web identity or the role of the machine";
                 return Err(format!(
                     "the profile {name:?} in {} has {key}, which is not supported: {advice}",
                     path.display()
                 ));
             }
         }
-        Ok(None)
+        Ok(found.map(|(path, keys)| Self { path, name, known: Mutex::new((Instant::now(), keys)) }))
     }
 }
 
@@ -91,6 +95,22 @@ fn keys(path: &Path, name: &str) -> Option<Arc<AwsCredential>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_keys_of_a_profile_do_not_replace_its_role() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = [
+            ("aws_shared_credentials_file", "[default]\naws_access_key_id=a\naws_secret_access_key=b\n"),
+            ("aws_config_file", "[default]\nrole_arn=x\nsource_profile=default\n"),
+        ];
+        let env = BTreeMap::from(files.map(|(variable, content)| {
+            let path = folder.path().join(variable);
+            std::fs::write(&path, content).unwrap();
+            (variable.to_owned(), path.display().to_string())
+        }));
+        assert!(Profile::find(&env, true).unwrap_err().contains("role_arn"));
+        assert!(Profile::find(&env, false).unwrap().is_some());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_profile_follows_its_file_and_keeps_its_keys_while_that_is_empty() {
