@@ -45,6 +45,28 @@ async fn the_additional_arguments_of_an_operated_sidecar_are_checked() {
 }
 
 #[tokio::test]
+async fn the_fields_and_the_bucket_of_an_operated_sidecar_are_checked() {
+    let stage = Stage::new();
+    for (kind, min_time, argument, is_valid) in [
+        ("FILESYSTEM", "-2w", "--log.level=debug", true),
+        ("SWIFT", "-2w", "--log.level=debug", false),
+        ("FILESYSTEM", "yesterday", "--log.level=debug", false),
+        ("FILESYSTEM", "-2w", "--log.levle=debug", false),
+    ] {
+        let bucket = format!("{{type: {kind}, config: {{directory: /bucket}}}}");
+        let objects = serde_json::json!({"kind": "List", "apiVersion": "v1", "items": [
+            {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "bucket"}, "stringData": {"bucket.yml": bucket}},
+            {"apiVersion": "monitoring.coreos.com/v1", "kind": "Prometheus", "metadata": {"name": "main"}, "spec": {
+                "containers": [{"name": "thanos-sidecar", "args": ["sidecar", argument]}],
+                "thanos": {"minTime": min_time, "objectStorageConfig": {"name": "bucket", "key": "bucket.yml"}},
+            }},
+        ]});
+        let (found, text) = check(&[&stage.file("objects.yaml", objects.to_string())]).await;
+        assert_eq!(found.iter().all(|check| check != "invalid-settings"), is_valid, "{text}");
+    }
+}
+
+#[tokio::test]
 async fn an_empty_input_is_not_healthy() {
     let stage = Stage::new();
     let (code, text) = doctor::run(&binary().unwrap(), &["--check", &stage.file("empty.yaml", "\n")]).await.unwrap();

@@ -18,6 +18,15 @@ const LISTENERS: [&str; 3] = ["http-address", "grpc-address", "remote-write.addr
 /// The kinds of objects from which another program makes the pods.
 const UNRENDERED: [&str; 7] =
     ["ThanosRuler", "HelmRelease", "HelmChart", "Application", "ApplicationSet", "Kustomization", "Component"];
+/// The fields of `spec.thanos` from which the Prometheus Operator makes flags, each with its flag.
+const OPERATED_FLAGS: [(&str, &str); 6] = [
+    ("getConfigInterval", "prometheus.get_config_interval"),
+    ("getConfigTimeout", "prometheus.get_config_timeout"),
+    ("logFormat", "log.format"),
+    ("logLevel", "log.level"),
+    ("minTime", "min-time"),
+    ("readyTimeout", "prometheus.ready_timeout"),
+];
 /// The commands that start no service.
 const TOOLS: [&str; 3] = ["tools", "doctor", "promql"];
 
@@ -36,7 +45,7 @@ pub(super) struct Container<'a> {
 pub(super) fn all<S: Services>(manifests: &Manifests) -> Vec<Container<'_>> {
     let pods = manifests.pods().into_iter();
     let containers = pods.flat_map(|pod| pod.containers().filter_map(move |container| farview::<S>(&pod, container)));
-    containers.chain(manifests.of_kind("Prometheus").flat_map(operated::<S>)).collect()
+    containers.chain(manifests.of_kind("Prometheus").flat_map(|object| operated::<S>(manifests, object))).collect()
 }
 
 /// Checks the rules of the Prometheus Operator, and names the objects whose flags are unknown. Adds the results to the first file.
@@ -249,21 +258,45 @@ fn targets(workload: &str) -> Vec<u32> {
     vec![farview_model::Labels::from_pairs([("workload", workload)]).hash64() as u32]
 }
 
-/// Returns the error that a sidecar has with the entries of `additionalArgs`. Those with variables are left out.
-fn invalid_argument<S: Services>(arguments: &Value) -> Option<String> {
-    let word = |argument: &Value| match text(&argument["value"]).as_str() {
-        "" => format!("--{}", text(&argument["name"])),
-        value => format!("--{}={value}", text(&argument["name"])),
+/// Returns the errors of the flags that the Prometheus Operator gives to a sidecar. Those with variables are left out.
+fn invalid_arguments<S: Services>(spec: &Value) -> Vec<String> {
+    let thanos = &spec["thanos"];
+    let word = |name: &str, value: &Value| match text(value).as_str() {
+        "" => format!("--{name}"),
+        value => format!("--{name}={value}"),
     };
-    // A file of flags is in the container.
-    let is_known = |word: &String| !word.contains("$(") && !word.starts_with("--farview.config-file");
-    let words = Vec::from_iter(items(arguments).iter().map(word).filter(is_known));
-    let error = S::flags("sidecar", &words, &BTreeMap::new())?.err()?;
-    Some(format!("thanos.additionalArgs: {error}"))
+    let additional = items(&thanos["additionalArgs"]).iter().map(|one| word(&text(&one["name"]), &one["value"]));
+    let fields = OPERATED_FLAGS.iter().filter(|(key, _)| !text(&thanos[key]).is_empty());
+    let fields = fields.map(|(key, flag)| (format!("thanos.{key}"), vec![word(flag, &thanos[key])]));
+    let patches = items(&spec["containers"]).iter().filter(|container| container["name"] == "thanos-sidecar");
+    let patched =
+        patches.flat_map(|container| items(&container["args"])).map(text).skip_while(|word| word == "sidecar");
+    let lists =
+        [("thanos.additionalArgs", Vec::from_iter(additional)), ("the container thanos-sidecar", patched.collect())];
+    let error = |(origin, mut words): (String, Vec<String>)| {
+        // A file of flags is in the container.
+        words.retain(|word| !word.contains("$(") && !word.starts_with("--farview.config-file"));
+        Some(format!("{origin}: {}", S::flags("sidecar", &words, &BTreeMap::new())?.err()?))
+    };
+    fields.chain(lists.map(|(origin, words)| (origin.to_owned(), words))).filter_map(error).collect()
+}
+
+/// Checks the Secrets that the sidecar of an object of the kind `Prometheus` reads, if they are in the manifests.
+fn check_secrets<S: Services>(manifests: &Manifests, object: &Value, service: &mut Service) {
+    for (field, format) in [("objectStorageConfig", Format::Bucket), ("tracingConfig", Format::Tracing)] {
+        let reference = &object["spec"]["thanos"][field];
+        let Some(data) = manifests.data("Secret", namespace(object), &reference["name"]) else { continue };
+        let key = text(&reference["key"]);
+        let origin = format!("{key} in Secret {}", text(&reference["name"]));
+        match data.get(&key) {
+            Some(content) => format.examine::<S>(content, &origin, service),
+            None => service.invalid.push(format!("thanos.{field}: there is no {origin}")),
+        }
+    }
 }
 
 /// Returns the sidecars that the Prometheus Operator creates for an object of the kind `Prometheus`.
-fn operated<'a, S: Services>(object: &Value) -> Vec<Container<'a>> {
+fn operated<'a, S: Services>(manifests: &Manifests, object: &Value) -> Vec<Container<'a>> {
     let (spec, name) = (&object["spec"], format!("{}/{}", namespace(object), text(&object["metadata"]["name"])));
     let is_uploaded =
         ["objectStorageConfig", "objectStorageConfigFile"].iter().any(|key| !spec["thanos"][key].is_null());
@@ -295,15 +328,16 @@ fn operated<'a, S: Services>(object: &Value) -> Vec<Container<'a>> {
             ..Prometheus::default()
         };
         let (component, host) = ("sidecar".to_owned(), format!("in pod {number} of Prometheus {name}"));
-        let service = Service {
+        let mut service = Service {
             process: id.clone(),
             id,
             component,
             host,
             prometheus: Some(Ok(prometheus)),
-            invalid: Vec::from_iter(invalid_argument::<S>(&spec["thanos"]["additionalArgs"])),
+            invalid: invalid_arguments::<S>(spec),
             ..Service::default()
         };
+        check_secrets::<S>(manifests, object, &mut service);
         Container { service, pod: None, bucket: None, selector: Vec::new() }
     };
     replicas.map(sidecar).collect()

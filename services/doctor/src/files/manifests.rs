@@ -91,7 +91,7 @@ impl Manifests {
     }
 
     /// Returns the content of a ConfigMap or Secret by key.
-    fn data(&self, kind: &str, within: &str, name: &Value) -> Option<BTreeMap<String, String>> {
+    pub(super) fn data(&self, kind: &str, within: &str, name: &Value) -> Option<BTreeMap<String, String>> {
         let object =
             self.of_kind(kind).find(|object| object["metadata"]["name"] == *name && namespace(object) == within)?;
         let entries = |key: &str, is_encoded: bool| {
