@@ -90,6 +90,8 @@ pub(crate) struct Deliveries {
     /// `--farview.sender-label`; `None` if senders are not expected.
     sender_labels: Option<Vec<String>>,
     replica_labels: Vec<String>,
+    /// The label of the tenants, if a request may have the series of several.
+    split_tenants: Option<String>,
     backlogs: Mutex<BTreeMap<Labels, Backlog>>,
     /// For each sender, the time of the oldest sample that has arrived before this member had loaded any series, in ms.
     early: Mutex<BTreeMap<Labels, i64>>,
@@ -106,7 +108,9 @@ pub(crate) struct Deliveries {
 impl Deliveries {
     pub(crate) fn new(flags: &TenantFlags) -> Self {
         let sender_labels = flags.expects_senders.then(|| flags.sender_labels.clone());
-        Self { sender_labels, replica_labels: flags.replica_labels.clone(), ..Self::default() }
+        let is_split = flags.split_label.as_ref().is_some_and(|label| !label.is_empty());
+        let split_tenants = is_split.then(|| flags.label_name.clone());
+        Self { sender_labels, replica_labels: flags.replica_labels.clone(), split_tenants, ..Self::default() }
     }
 
     /// Returns the result of the last round, unless it lacks some of these slots.
@@ -202,10 +206,18 @@ impl Deliveries {
             info.backlog_after = Some(backlog.arrived_until.min(info.backlog_after.unwrap_or(i64::MAX)));
         }
         drop(backlogs);
+        senders.values_mut().for_each(|info| self.add_other_tenants(info));
         let results = streams.iter().flat_map(|stream| rulers::waiting_results(stream, slots, now)).take(MAX_SENDERS);
         let results = Vec::from_iter(results);
         results.iter().for_each(|info| self.late.note_result(info.labels.metric_name()));
         *self.announced.lock() = (senders.into_values().chain(results).collect(), slots);
+    }
+
+    /// Lets a sender count for all tenants if these are split. The other series of a target need not have the tenant of its `up`.
+    fn add_other_tenants(&self, info: &mut SenderInfo) {
+        let Some(tenant) = &self.split_tenants else { return };
+        let all = info.other_labels.iter().chain([&info.labels]);
+        info.other_labels = all.map(|labels| labels.without(|name| name == tenant)).collect();
     }
 
     fn targets<'a>(&self, found: &'a [ScrapeSeries<'_>], now: i64) -> Targets<'a> {
@@ -326,7 +338,8 @@ impl Deliveries {
     }
 }
 
-fn is_rule_result(name: &str) -> bool {
+/// Returns whether rulers write a metric, as far as its name shows that.
+pub(crate) fn is_rule_result(name: &str) -> bool {
     name.contains(':')
         || ["ALERTS", "farview_rule_alert_", "farview_alert_"].iter().any(|prefix| name.starts_with(prefix))
 }
@@ -859,6 +872,43 @@ mod tests {
             add(&head, ahead, minutes(41..=50), 1.0);
             assert_eq!(first_sender(&head, 50).backlog_after, None, "relabelling drops the metric");
         }
+    }
+
+    #[test]
+    fn an_agent_does_not_answer_for_a_target_that_only_its_silent_replica_has_reached() {
+        for (failing, expected) in [(10..=40, Some(30 * MINUTE)), (32..=40, None), (10..=38, None)] {
+            let head = Head::new(0);
+            add_series(&head, ["a", "west", "up", "shop"], minutes(0..=30), 1.0);
+            for minute in 0..=40 {
+                let value = if failing.contains(&minute) { 0.0 } else { 1.0 };
+                add_series(&head, ["b", "west", "up", "shop"], [minute * MINUTE], value);
+            }
+            assert_eq!(first_sender(&head, 40).backlog_after, expected, "{failing:?}");
+        }
+    }
+
+    #[test]
+    fn a_metric_that_a_whole_job_lacks_is_dropped_by_relabelling() {
+        for (other_job, expected) in [("shop", None), ("node", Some(20 * MINUTE))] {
+            let head = Head::new(0);
+            for (job, instance, last) in [("node", "a", 20), (other_job, "b", 40)] {
+                for (metric, last) in [("up", 40), ("scrape_series_added", last)] {
+                    let labels = Labels::from_pairs([(METRIC_NAME, metric), ("instance", instance), ("job", job)]);
+                    add_labels(&head, "a", &labels, minutes(0..=last), 1.0);
+                }
+            }
+            assert_eq!(first_sender(&head, 40).backlog_after, expected);
+        }
+    }
+
+    #[test]
+    fn a_sender_may_have_the_series_of_any_tenant_if_these_are_split() {
+        let head = Head::new(0);
+        add(&head, "up", minutes(0..=30), 1.0);
+        let flags = vec!["--receive.split-tenant-label-name=team".to_owned()];
+        let deliveries = Deliveries::new(&farview_config::parse::<crate::Config>(flags).unwrap().tenants);
+        let info = announced(&deliveries, &head, 40 * MINUTE).unwrap();
+        assert_eq!(info.other_labels, [Labels::from_pairs([("cluster", "far west")])]);
     }
 
     #[test]

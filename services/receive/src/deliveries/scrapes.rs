@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Time for which a steady sender has sent `up`, in ms.
 const STEADY_AFTER: i64 = 15 * 60_000;
-/// Time after which a metric that all targets lack counts as dropped by relabelling, in ms.
+/// Time after which a metric that all targets of a job lack counts as dropped by relabelling, in ms.
 const RELABELLED_AFTER: i64 = 15 * 60_000;
 /// The default scrape timeout, in ms. A sample has the time at which its scrape began.
 const SCRAPE_TIMEOUT: i64 = 10_000;
@@ -40,25 +40,32 @@ fn end_of_agent(going: &[Target<'_>]) -> Option<i64> {
     stopped.nth(if is_other_agent { 0 } else { 3 * running.len() }).map(|_| end)
 }
 
-/// Returns the time up to which all queues of one replica have delivered, if one of them is stuck.
+/// Returns the jobs in which some of these targets of one replica still have a metric.
+fn jobs_with<'a>(metric: &str, targets: &[&Target<'a>], now: i64) -> BTreeSet<&'a str> {
+    let Some(Target { stream, .. }) = targets.first() else { return BTreeSet::new() };
+    let name = [Matcher::equal(METRIC_NAME, metric)];
+    let recent = stream.select(&name, TimeRange::new(now - MAX_INTERVAL, now), Slots::ALL);
+    let found = BTreeSet::from_iter(recent.iter().map(|series| (series.get("job"), series.get("instance"))));
+    let own = targets.iter().filter(|target| found.contains(&(Some(target.job()), Some(target.instance()))));
+    own.map(|target| target.job()).collect()
+}
+
+/// Returns the time up to which all queues of one replica have delivered, if one of them is stuck. A queue has some series of each job,
+/// whereas relabelling drops a metric of a whole job.
 fn end_of_queue(targets: &[&Target<'_>], now: i64) -> Option<i64> {
-    let current = targets.iter().filter(|target| now - target.last() <= MAX_INTERVAL + MIN_PAUSE);
-    let (target, behind) = current
-        .clone()
-        .filter_map(|target| Some((target, target.behind?)))
-        .min_by_key(|(_, behind)| behind.range().maxt)?;
-    let end = behind.range().maxt;
+    let current = Vec::from_iter(targets.iter().copied().filter(|one| now - one.last() <= MAX_INTERVAL + MIN_PAUSE));
+    let mut jobs = BTreeMap::new();
+    let stopped = current.iter().filter_map(|target| Some((*target, target.behind?)));
+    let stuck = stopped.filter(|(target, behind)| {
+        let metric = behind.metric_name();
+        now - behind.range().maxt < RELABELLED_AFTER
+            || jobs.entry(metric).or_insert_with(|| jobs_with(metric, &current, now)).contains(target.job())
+    });
+    let (target, end) = stuck.map(|(target, behind)| (target, behind.range().maxt)).min_by_key(|(_, end)| *end)?;
     // The series of one scrape arrive some seconds apart.
     let interval = interval_of(target)?;
     let newest = targets.iter().map(|target| target.last()).max()?.min(now);
-    let is_late = now - end > interval + MIN_PAUSE || newest - end > interval + QUEUE_SPREAD;
-    let goes_on = || {
-        let name = [Matcher::equal(METRIC_NAME, behind.metric_name())];
-        let later = target.stream.select(&name, TimeRange::new(now - MAX_INTERVAL, now), Slots::ALL);
-        let own: BTreeSet<_> = current.clone().map(|target| (Some(target.job()), Some(target.instance()))).collect();
-        later.iter().any(|series| own.contains(&(series.get("job"), series.get("instance"))))
-    };
-    (is_late && (now - end < RELABELLED_AFTER || goes_on())).then_some(end)
+    (now - end > interval + MIN_PAUSE || newest - end > interval + QUEUE_SPREAD).then_some(end)
 }
 
 /// Returns the time up to which the best replica has delivered, if that one has a queue that is stuck.
@@ -69,6 +76,29 @@ fn stuck_at(going: &[Target<'_>], now: i64) -> Option<i64> {
     let last = going.iter().map(Target::last).max()?;
     let running = replicas.values().filter(|all| all.iter().any(|target| last - target.last() <= MIN_PAUSE));
     running.map(|all| end_of_queue(all, now)).collect::<Option<Vec<_>>>()?.into_iter().max()
+}
+
+/// Returns the last scrape of a silent replica, if that one has reached a target that the others have failed to reach since then.
+fn end_of_only_replica(going: &[Target<'_>], last_scrape: i64) -> Option<i64> {
+    going.iter().find(|target| target.has_silent_replica)?;
+    let running = going.iter().filter(|target| last_scrape - target.last() <= QUEUE_SPREAD);
+    let running = BTreeSet::from_iter(running.map(|target| target.stream.external()));
+    let mut replicas: BTreeMap<[&str; 2], Vec<&Target<'_>>> = BTreeMap::new();
+    going.iter().for_each(|target| replicas.entry([target.job(), target.instance()]).or_default().push(target));
+    let end_of_target = |all: &Vec<&Target<'_>>| {
+        let (others, silent): (Vec<&Target<'_>>, Vec<_>) =
+            all.iter().partition(|one| running.contains(one.stream.external()));
+        let own = silent.into_iter().max_by_key(|target| target.last())?;
+        let end = own.last();
+        let fails = |time| move |target: &&Target<'_>| target.was_up(time) == Some(false);
+        let is_alone = last_scrape - end > interval_of(own)? + QUEUE_SPREAD
+            && others.iter().all(fails(last_scrape))
+            && others.iter().any(fails(end));
+        (is_alone && own.was_up(end)?).then_some(end)
+    };
+    let has_failure =
+        |all: &&Vec<&Target<'_>>| all.len() > 1 && all.iter().any(|one| one.was_up(last_scrape) == Some(false));
+    replicas.values().filter(has_failure).filter_map(end_of_target).min()
 }
 
 /// Returns the time by which the scrape after the one at `last_scrape` should have ended. `intervals` has those of the jobs, in ms.
@@ -94,8 +124,9 @@ pub(super) fn describe(all: &[Target<'_>], now: i64) -> SenderInfo {
     let last = |all: &[Target<'_>]| all.iter().map(Target::last).max();
     let mut info = SenderInfo { last_scrape: last(&going), last_end: last(&ended), ..SenderInfo::default() };
     let Some(last_scrape) = info.last_scrape else { return info };
+    let end_of_replica = end_of_only_replica(&going, last_scrape);
     going.retain(|target| last_scrape - target.last() <= MAX_INTERVAL);
-    let stuck_at = stuck_at(&going, now);
+    let stuck_at = stuck_at(&going, now).into_iter().chain(end_of_replica).min();
     // Jobs differ in their intervals. Each is judged by its oldest target.
     going.sort_by_key(Target::first);
     // The oldest one may be that of a replica which has stopped before it was steady.

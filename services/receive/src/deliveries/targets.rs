@@ -39,6 +39,8 @@ pub(super) struct Target<'a> {
     pub(super) is_probe: bool,
     /// Whether another replica of its sender has stopped, and may deliver the scrapes that this one misses.
     pub(super) has_silent_replica: bool,
+    /// Its series `up`, if this member has that one.
+    up: Option<SeriesRef<'a>>,
     last: i64,
 }
 
@@ -90,6 +92,12 @@ impl<'a> Target<'a> {
         self.last
     }
 
+    /// Returns whether its last scrape up to a time in ms has succeeded, if this member can tell.
+    pub(super) fn was_up(&self, time: i64) -> Option<bool> {
+        let samples = samples_of(self.stream, &self.up?.id(), TimeRange::new(time - MAX_INTERVAL, time));
+        samples.values.last().map(|value| *value > 0.0)
+    }
+
     /// Returns the times of its scrapes in a range, in ms.
     pub(super) fn times(&self, range: TimeRange) -> Vec<i64> {
         samples_of(self.stream, &self.series.id(), range).timestamps
@@ -113,20 +121,22 @@ impl<'a> ScrapeSeries<'a> {
         let probes = self.of_probes.iter().flat_map(Selection::iter);
         let probing_jobs: BTreeSet<_> = probes.map(|series| series.get("job")).collect();
         let last = |series: &SeriesRef<'_>| series.range().maxt;
-        let mut by_labels: BTreeMap<u64, [SeriesRef<'_>; 2]> = BTreeMap::new();
+        let mut by_labels: BTreeMap<u64, [SeriesRef<'_>; 3]> = BTreeMap::new();
+        // A target's first series is `up`, if this member has it.
         for series in self.of_scrapes.iter().flat_map(Selection::iter) {
             let mut hasher = DefaultHasher::new();
             series.pairs().filter(|(name, _)| *name != METRIC_NAME).for_each(|pair| pair.hash(&mut hasher));
-            let [oldest, newest] = by_labels.entry(hasher.finish()).or_insert([series; 2]);
+            let [_, oldest, newest] = by_labels.entry(hasher.finish()).or_insert([series; 3]);
             *oldest = std::cmp::min_by_key(*oldest, series, last);
             *newest = std::cmp::max_by_key(series, *newest, last);
         }
-        by_labels.into_values().map(move |[oldest, newest]| Target {
+        by_labels.into_values().map(move |[first, oldest, newest]| Target {
             stream: self.stream,
             series: newest,
             behind: Some(oldest).filter(|oldest| !oldest.has_ended() && last(&newest) - last(oldest) > QUEUE_SPREAD),
             is_probe: probing_jobs.contains(&newest.get("job")),
             has_silent_replica: false,
+            up: Some(first).filter(|first| first.metric_name() == "up"),
             last: last_until(self.stream, newest, now),
         })
     }
