@@ -1,15 +1,18 @@
 //! The sender of a request. Notices senders with equal labels, and replicas whose label is unknown.
 
+use crate::deliveries::is_rule_result;
 use crate::refusal::Refusal;
 use crate::sample::{Sample, Value, show};
 use axum::http::StatusCode;
 use farview_bootstrap::Grant;
-use farview_head::Head;
 use farview_head::record::{self, SeriesId};
-use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange};
+use farview_head::{Head, Selection};
+use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher, Samples, Slots, TimeRange};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
+/// The labels that tell targets and their senders apart.
+const TARGET_LABELS: [&str; 5] = ["job", "instance", "cluster", "prometheus", "agent"];
 /// Maximum number of series whose last senders are remembered.
 const MAX_WATCHED: usize = 16_384;
 
@@ -89,12 +92,25 @@ impl Twins {
     }
 }
 
+/// Selects the series of the jobs that have no `up`, because their sender keeps only some metrics.
+fn without_up(up: &Selection) -> Vec<Matcher> {
+    let jobs = BTreeSet::from_iter(up.iter().filter_map(|series| series.get("job")).chain([""]));
+    let excluded = jobs.into_iter().map(|job| ("job", job)).chain([("instance", "")]);
+    excluded.filter_map(|(name, value)| Matcher::new(MatchOp::NotEqual, name, value).ok()).collect()
+}
+
 /// Returns [`farview_facts::Service::pushed_targets`].
 pub(crate) fn targets(head: &Head) -> Vec<(u32, farview_facts::Labels)> {
     let recent = TimeRange::new(farview_facts::now() - 300_000, i64::MAX);
     let mut found = Vec::new();
     for stream in head.streams() {
-        for series in stream.select(&[Matcher::equal(METRIC_NAME, "up")], recent, Slots::ALL).iter() {
+        let up = stream.select(&[Matcher::equal(METRIC_NAME, "up")], recent, Slots::ALL);
+        let others = stream.select(&without_up(&up), recent, Slots::ALL);
+        let mut seen = HashSet::new();
+        let others = others.iter().filter(|series| {
+            !is_rule_result(series.metric_name()) && seen.insert(TARGET_LABELS.map(|name| series.get(name)))
+        });
+        for series in up.iter().chain(others) {
             if !farview_facts::prometheus::is_remote(series.get("instance").unwrap_or_default()) {
                 continue;
             }
@@ -148,4 +164,28 @@ pub(crate) fn replica_labels(head: &Head) -> BTreeMap<String, bool> {
         }
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use farview_head::point;
+    use farview_head::record::RecordWriter;
+
+    #[test]
+    fn a_target_without_up_is_found_by_its_other_series() {
+        let head = Head::new(0);
+        let mut out = RecordWriter::new(&Labels::empty());
+        let all = [("up", "node"), ("load", "node"), ("requests", "shop"), ("errors", "shop"), ("a:sum", "rules")];
+        for (metric, job) in all {
+            let mut points = Vec::new();
+            point::put_sample(&mut points, farview_facts::now(), 0, 1.0);
+            let labels = Labels::from_pairs([(METRIC_NAME, metric), ("instance", "host:80"), ("job", job)]);
+            out.series(&record::key(&labels), &points);
+        }
+        head.add(0, &out.finish(), Slots::ALL).unwrap();
+        let mut jobs = Vec::from_iter(targets(&head).into_iter().map(|(_, labels)| labels["job"].clone()));
+        jobs.sort_unstable();
+        assert_eq!(jobs, ["node", "shop"]);
+    }
 }

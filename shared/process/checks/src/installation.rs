@@ -185,6 +185,9 @@ pub(crate) fn common_targets(a: &Prometheus, b: &Prometheus) -> Option<f64> {
     Some(a.len().min(b.len())).filter(|count| *count > 0).map(|count| a.intersection(&b).count() as f64 / count as f64)
 }
 
+/// The share of [common targets](common_targets) from which two servers look like replicas.
+pub(crate) const REPLICAS_FROM: f64 = 0.8;
+
 /// Returns whether two servers scrape mostly different targets.
 pub(crate) fn have_other_targets(a: &Prometheus, b: &Prometheus) -> bool {
     common_targets(a, b).is_some_and(|share| share < 0.3)

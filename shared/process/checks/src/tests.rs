@@ -176,10 +176,15 @@ fn doubled_and_missing_data_are_reported() {
         });
         let pushed_twice = ["old", if is_wrong { "new" } else { "old" }].map(|server| (7, label("prometheus", server)));
         let slowest_pushed_job = slowest_job.clone();
+        let server = |id, targets| {
+            let prometheus = Prometheus { labels: label("prometheus", id), targets, ..Prometheus::default() };
+            Service { prometheus: Some(Ok(prometheus)), ..sidecar(id, Prometheus::default()) }
+        };
         for (check, services) in [
             ("targets-arrive-twice", vec![Service { pushed_targets: pushed_twice.into(), ..service("receive") }]),
             ("scrapes-too-rare", vec![Service { slowest_pushed_job, ..service("receive") }]),
             ("targets-arrive-twice", vec![scraping.clone(), Service { pushed_targets, ..service("receive") }]),
+            ("targets-arrive-twice", vec![server("a", vec![1, 2]), server("b", vec![if is_wrong { 2 } else { 3 }, 4])]),
             ("alerts-sent-twice", vec![alerting("a"), alerting("b")]),
             ("query-loop", vec![service(if is_wrong { "query" } else { "store" })]),
             ("scrapes-too-rare", vec![sidecar("a", Prometheus { slowest_job, ..Prometheus::default() })]),

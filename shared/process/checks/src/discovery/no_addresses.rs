@@ -29,7 +29,10 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
 /// Returns the finding for a name without a current answer.
 pub(crate) fn unresolved(query: &Service, name: &Name, summary: String, remedy: &str) -> Finding {
     let (severity, consequence) = match name.known.is_empty() {
-        true => (Critical, "The data of its endpoints are missing from all answers."),
+        true => (
+            Critical,
+            "The data of its endpoints are missing from all answers. Strict queries fail, such as those of Thanos' ruler.",
+        ),
         false => (Warning, "The known addresses are still used, but new pods are not found."),
     };
     let since = if name.answer == Answer::Absent { None } else { name.last_success };

@@ -1,8 +1,8 @@
-//! Targets whose series arrive through a sidecar and through a receiver, or from two senders.
+//! Targets whose series arrive through a sidecar and through a receiver, or from two senders or servers.
 
-use crate::Severity::Critical;
+use crate::Severity::{Critical, Warning};
 use crate::finding::labels;
-use crate::installation::{replica_labels, without};
+use crate::installation::{REPLICAS_FROM, Server, common_targets, replica_labels, without};
 use crate::{Check, Finding, Installation};
 use farview_facts::{Labels, Service};
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +36,23 @@ fn of_senders<'a>(receivers: &[&'a Service], ignored: &BTreeSet<&str>) -> BTreeM
     found
 }
 
+/// Returns the finding for two servers of one place that have some targets in common. If they have most, they look like replicas.
+fn of_servers(first: Server<'_>, second: Server<'_>, ignored: &BTreeSet<&str>) -> Option<Finding> {
+    let [own, other] = [first, second].map(|(_, server)| without(&server.labels, ignored));
+    let is_equal = |name: &String| names_sender(name) || own.get(name) == other.get(name);
+    let is_one_place = own != other && own.keys().chain(other.keys()).all(is_equal);
+    let has_some = || common_targets(first.1, second.1).is_some_and(|share| share > 0.0 && share < REPLICAS_FROM);
+    (is_one_place && has_some()).then(|| {
+        let finding = Finding::new(
+            Warning,
+            format!("The servers {} and {} scrape some of the same targets.", labels(&own), labels(&other)),
+            "Sums and counts over these targets are twice as high, unless they select one server.",
+            "Scrape each target with one of the servers.",
+        );
+        finding.at(first.0)
+    })
+}
+
 fn run(installation: &Installation<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (query, _) in installation.queries() {
@@ -52,7 +69,12 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
             );
             finding.at(receiver)
         }));
-        for (sidecar, server) in installation.servers().filter(|(sidecar, _)| installation.reads(query, sidecar)) {
+        let servers = Vec::from_iter(installation.servers().filter(|(sidecar, _)| installation.reads(query, sidecar)));
+        let distinct = BTreeMap::from_iter(servers.iter().map(|one| (without(&one.1.labels, &ignored), *one)));
+        for (at, first) in distinct.values().enumerate() {
+            findings.extend(distinct.values().skip(at + 1).filter_map(|second| of_servers(*first, *second, &ignored)));
+        }
+        for (sidecar, server) in servers {
             let own = without(&server.labels, &ignored);
             let is_pushed = receivers.iter().flat_map(|receiver| &receiver.pushed_targets).any(|(hash, pushed)| {
                 server.targets.binary_search(hash).is_ok()

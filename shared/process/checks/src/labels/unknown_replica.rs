@@ -1,7 +1,7 @@
 //! Replicas that a query service does not deduplicate.
 
 use crate::Severity::Critical;
-use crate::installation::{Server, common_targets, have_other_targets, replica_labels, without};
+use crate::installation::{REPLICAS_FROM, Server, common_targets, have_other_targets, replica_labels, without};
 use crate::{Check, Finding, Installation};
 use farview_facts::query::Query;
 use farview_facts::{Labels, Service};
@@ -26,7 +26,7 @@ const PLACES: [&str; 12] = [
 ];
 
 fn are_replicas(label: &str, a: Server<'_>, b: Server<'_>) -> bool {
-    let has_same_targets = || common_targets(a.1, b.1).is_some_and(|share| share >= 0.8);
+    let has_same_targets = || common_targets(a.1, b.1).is_some_and(|share| share >= REPLICAS_FROM);
     a.1.labels.get(label) != b.1.labels.get(label)
         && if label.to_lowercase().contains("replica") {
             !have_other_targets(a.1, b.1)
