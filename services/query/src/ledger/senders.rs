@@ -44,6 +44,9 @@ pub(super) struct Sender {
     interval: i64,
     /// The last time at which its delay was not normal.
     behind_at: Option<i64>,
+    /// The times for which rules have not waited, because it was declared gone and has delivered after all.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    returns: BTreeMap<i64, i64>,
     #[serde(skip)]
     backlog_after: Option<i64>,
     /// See [`SenderInfo::is_backlog_new`].
@@ -94,6 +97,22 @@ impl Sender {
             self.other_labels.clear();
         }
         self.other_labels.extend(others.into_iter().map(Labels::to_map));
+    }
+
+    /// Adds an entry to [`Self::returns`], or extends the one that it continues.
+    fn record_return(&mut self, from: i64, until: i64) {
+        let earlier = self.returns.range(..=from).next_back().filter(|(_, end)| **end >= from);
+        let end = self.returns.entry(earlier.map_or(from, |(start, _)| *start)).or_default();
+        *end = until.max(*end);
+    }
+
+    fn late_backlogs(&self, name: &str) -> Option<SenderInfo> {
+        (!self.returns.is_empty()).then(|| SenderInfo {
+            name: name.to_owned(),
+            labels: self.labels.clone(),
+            late_backlogs: self.returns.iter().map(|(from, until)| TimeRange::new(*from, *until)).collect(),
+            ..SenderInfo::default()
+        })
     }
 
     fn delay(&self, now: i64) -> i64 {
@@ -158,23 +177,44 @@ impl Ledger {
                 self.senders.insert(info.name.clone(), Sender { labels: info.labels.clone(), ..Sender::default() });
             }
         }
+        let gone = self.senders.iter().filter_map(|(name, sender)| {
+            let (arrived, _) = sender.behind(now)?;
+            Some((name.clone(), arrived)).filter(|_| self.is_gone(name, arrived))
+        });
+        let gone = BTreeMap::from_iter(gone);
         self.senders.retain(|name, sender| {
             sender.update(announced.get(name.as_str()).map_or(&[], Vec::as_slice), now);
+            let progress = sender.backlog_after.or(sender.last_scrape);
+            if let Some(arrived) = gone.get(name).filter(|arrived| progress > Some(**arrived)) {
+                sender.record_return(*arrived, now);
+            }
             if let Some(last) = sender.last_scrape.take_if(|last| now.saturating_sub(*last) >= EXPECTED_FOR) {
                 let last_scrape = rfc3339_seconds(last);
                 tracing::warn!(name, labels = %sender.labels, last_scrape, "a silent sender is no longer expected");
             }
-            sender.last_scrape.is_some() || sender.backlog_after.is_some()
+            sender.last_scrape.is_some() || sender.backlog_after.is_some() || !sender.returns.is_empty()
         });
+        self.late_backlogs.extend(self.senders.iter().filter_map(|(name, sender)| sender.late_backlogs(name)));
     }
 
-    /// Adopts the senders of a sibling that this service has not seen, because they had been silent for hours when it started.
+    /// Reports whether a sender was declared gone after it had delivered up to a time, in ms.
+    fn is_gone(&self, name: &str, arrived: i64) -> bool {
+        self.declared_gone(name).is_some_and(|time| unix_millis(time) >= arrived)
+    }
+
+    /// Adopts the senders of a sibling that this service has not seen, because they had been silent for hours when it started. Also
+    /// adopts their [returns](Sender::returns).
     pub(super) fn learn_senders(&mut self, senders: &BTreeMap<String, Sender>) {
         let is_from_receivers = self.records().any(|record| record.role() == farview_storeapi::Role::Receive);
         for (name, sender) in senders.iter().filter(|(_, sender)| is_from_receivers && sender.behind_at.is_some()) {
             if sender.last_scrape.is_some_and(|last| last < unix_millis(self.started)) {
                 self.senders.entry(name.clone()).or_insert_with(|| sender.clone());
             }
+        }
+        for (name, sender) in senders.iter().filter(|(_, sender)| is_from_receivers && !sender.returns.is_empty()) {
+            let new = || Sender { labels: sender.labels.clone(), ..Sender::default() };
+            let own = self.senders.entry(name.clone()).or_insert_with(new);
+            sender.returns.iter().for_each(|(from, until)| own.record_return(*from, *until));
         }
     }
 
@@ -212,8 +252,7 @@ impl Ledger {
             let margin = sender.interval.saturating_add((now.saturating_sub(arrived) / 4).clamp(0, NORMAL_DELAY));
             let complete = arrived.saturating_sub(margin).max(0);
             let gap = criteria.range.intersect(TimeRange::new(complete + 1, i64::MAX));
-            let is_gone = self.declared_gone(name).is_some_and(|time| unix_millis(time) >= arrived);
-            (!gap.is_empty() && !is_gone).then(|| Missing {
+            (!gap.is_empty() && !self.is_gone(name, arrived)).then(|| Missing {
                 address: name.clone(),
                 component: SenderInfo::COMPONENT.to_owned(),
                 labels: sender.labels.clone(),
@@ -339,6 +378,29 @@ mod tests {
         ledger.forget("west", at(131)).unwrap();
         assert!(!is_missing(&mut ledger, 132, Some([Some(120), Some(101)])));
         assert!(is_missing(&mut ledger, 150, Some([Some(140), Some(101)])));
+    }
+
+    #[test]
+    fn the_backlog_of_a_sender_that_was_declared_gone_is_late_for_rules() {
+        let matchers = [Matcher::equal(METRIC_NAME, "all:errors")];
+        let has_info = |ledger: &Ledger, minute: i64| {
+            let range = TimeRange::new(minute * MINUTE, minute * MINUTE);
+            !ledger.late_backlogs(&EndpointCriteria { matchers: &matchers, range, ..EndpointCriteria::ALL }).is_empty()
+        };
+        let mut ledger = ledger(0);
+        assert!(is_missing(&mut ledger, 110, Some([Some(100), None])));
+        ledger.forget("west", at(111)).unwrap();
+        assert!(!is_missing(&mut ledger, 115, Some([Some(100), None])) && !has_info(&ledger, 105));
+        for (minute, last) in [(120, 105), (121, 121), (122, 122)] {
+            assert!(!is_missing(&mut ledger, minute, Some([Some(last), None])));
+        }
+        let mut sibling = self::ledger(130);
+        assert!(!is_missing(&mut sibling, 130, None));
+        sibling.learn(&ledger.share(true, at(130)), at(130));
+        assert!(!is_missing(&mut sibling, 131, Some([Some(131), None])));
+        for ledger in [&ledger, &sibling] {
+            assert_eq!([99, 100, 121, 122].map(|minute| has_info(ledger, minute)), [false, true, true, false]);
+        }
     }
 
     #[test]
