@@ -490,13 +490,33 @@ async fn expired_raw_data_of_thanos_are_replaced_by_downsampled_ones() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_query_service_above_learns_that_its_request_needs_a_tenant() {
-    for (tenants, is_refused) in [("shop", true), ("default-tenant", false), ("default-tenant shop", true)] {
+    for (component, tenants, is_refused) in [
+        ("store", "shop", true),
+        ("store", "default-tenant", false),
+        ("store", "default-tenant shop", true),
+        ("sidecar", "default-tenant", true),
+    ] {
         let mut info = info(&[("cluster", "c")]);
+        info.component = component.to_owned();
         info.label_sets.extend(tenants.split(' ').map(|tenant| Labels::from_pairs([("tenant_id", tenant)])));
         let store = store(info, answers(Vec::new())).await;
         let answer = query_as(&query(&[&store], &["--query.enforce-tenancy"]).await, "grpc-go/1.73.0").await;
         assert_eq!(answer.is_err_and(|error| error.message().contains("names no tenant")), is_refused);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn answers_without_the_other_tenants_have_a_warning_although_the_default_one_has_data() {
+    let mut info = info(&[("cluster", "c")]);
+    info.label_sets.extend(["default-tenant", "shop"].map(|tenant| Labels::from_pairs([("tenant_id", tenant)])));
+    let store = store(info, answers(Vec::new())).await;
+    let lower = query(&[&store], &["--query.enforce-tenancy"]).await;
+    let upper = query(&[], &[&format!("--endpoint={}", lower.grpc)]).await;
+    for path in ["query?query=up&time=1050", "label/job/values"] {
+        let has_warning = async || upper.get(&format!("/api/v1/{path}")).await.warnings().contains("names no tenant");
+        eventually("the warning", has_warning).await;
+    }
+    assert!(!upper.instant("up{tenant_id='default-tenant'}", "").await.warnings().contains("names no tenant"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -22,8 +22,8 @@ use farview_proto::thanos::info::info_server::{Info, InfoServer};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse};
 use farview_storeapi::federated::{Caller, FederatedApis, FederatedServer, WithWarnings};
 use farview_storeapi::{
-    AnswerLimits, AnswerWriter, EndpointInfo, Frame, LabelsAnswer, LabelsRequest, Notice, PartialResponse, Role,
-    SelectRequest, SelectStream, Stop, Store, StoreError, StoreInfo, StoreServer, TsdbInfo,
+    AnswerLimits, AnswerWriter, EndpointInfo, Frame, LabelsAnswer, LabelsRequest, PartialResponse, Role, SelectRequest,
+    SelectStream, Stop, Store, StoreError, StoreInfo, StoreServer, TsdbInfo,
 };
 use farview_storeapi::{fingerprints, server};
 use std::collections::BTreeMap;
@@ -46,15 +46,6 @@ pub(crate) struct Grpc {
     settings: u64,
     /// Maximum number of aggregations that are evaluated for other query services at a time.
     leaf_concurrency: usize,
-}
-
-/// The properties of a request that tell whether it is meant for the default tenant.
-struct TenantCheck<'a> {
-    selectors: Vec<&'a [Matcher]>,
-    partial_response: PartialResponse,
-    takes_infos: bool,
-    /// Whether it is a query without any tenant, as rulers send it. An empty answer would end their alerts.
-    is_ruler: bool,
 }
 
 /// Returns a server with all gRPC APIs.
@@ -99,33 +90,32 @@ impl Grpc {
         }
     }
 
-    /// Reports that a request names no tenant, if others than the default one have data. Thanos would return all series.
+    /// Warns if a request gets the default tenant without selecting it, and others have data. Thanos would return all series, so rules above
+    /// this service would end their alerts.
     ///
     /// # Errors
-    /// If the request allows no partial response, and the data of the default tenant are probably not what it asks for.
-    fn check_tenant(&self, run: &QueryRun, request: &TenantCheck<'_>) -> Result<(), StoreError> {
+    /// Instead of the warning, if the request allows no partial response.
+    fn check_tenant(&self, run: &QueryRun, selectors: &[&[Matcher]]) -> Result<(), StoreError> {
         let own = run.tenant.enforced.as_ref().filter(|_| run.tenant.id == self.tenancy.default_tenant);
         let Some(own) = own else { return Ok(()) };
-        let announced = self.endpoints.announcements();
-        let tenants =
-            Vec::from_iter(announced.iter().flat_map(|info| &info.label_sets).filter_map(|set| set.get(own.name())));
-        let mut of_sidecars =
-            announced.iter().filter(|info| info.role() == Role::Sidecar).flat_map(|info| &info.label_sets);
-        let hides_data = tenants.iter().any(|tenant| *tenant != own.value())
-            || request.is_ruler && of_sidecars.any(|set| set.get(own.name()).is_none());
         let is_own = |matcher: &Matcher| matcher.name() == own.name() && matcher.value() == own.value();
-        if !hides_data || request.selectors.iter().all(|matchers| matchers.iter().any(is_own)) {
+        let has_others = |info: &EndpointInfo| {
+            let is_other = |tenant: Option<&str>| tenant.map_or(info.role() == Role::Sidecar, |id| id != own.value());
+            info.label_sets.iter().map(|set| set.get(own.name())).any(is_other)
+        };
+        if selectors.iter().all(|matchers| matchers.iter().any(is_own))
+            || !self.endpoints.announcements().iter().any(|info| has_others(info))
+        {
             return Ok(());
         }
-        let text = "the request names no tenant, and --query.enforce-tenancy hides the series of all but the default one; name a tenant, or \
-             enforce tenancy only in the query service at the top";
-        match request.partial_response {
-            _ if tenants.contains(&own.value()) && request.takes_infos && !request.is_ruler => {
-                run.add_info(Notice::info(text))
-            }
-            PartialResponse::Abort => return Err(StoreError::new(ErrorKind::Invalid, text)),
-            PartialResponse::Warn => run.warn(text.to_owned()),
+        let text = format!(
+            "the request names no tenant, and --query.enforce-tenancy hides the series of all but the default one; name another tenant, \
+             add the matcher {own}, or enforce tenancy only in the query service at the top"
+        );
+        if run.partial_response == PartialResponse::Abort {
+            return Err(StoreError::new(ErrorKind::Invalid, text));
         }
+        run.warn(text);
         Ok(())
     }
 
@@ -142,9 +132,7 @@ impl Grpc {
 impl Store for Grpc {
     async fn select(&self, mut request: SelectRequest) -> Result<SelectStream, StoreError> {
         let run = self.run(request.partial_response, &request.tenant)?;
-        let SelectRequest { partial_response, takes_infos, .. } = request;
-        let selectors = vec![&request.matchers[..]];
-        self.check_tenant(&run, &TenantCheck { selectors, partial_response, takes_infos, is_ruler: false })?;
+        self.check_tenant(&run, &[&request.matchers])?;
         let (mut answer, frames) = AnswerWriter::new(&request, self.limits);
         let (shard, takes_infos) = (request.shard.take(), request.takes_infos);
         // Shards are filtered here, because some stores do not support them. The limit applies to the filtered series.
@@ -197,6 +185,7 @@ impl Store for Grpc {
 impl Grpc {
     async fn labels(&self, request: LabelsRequest) -> Result<LabelsAnswer, StoreError> {
         let run = self.run(request.partial_response, &request.tenant)?;
+        self.check_tenant(&run, &[&request.matchers])?;
         let _cancel = run.cancelled.clone().drop_guard();
         let (limit, takes_infos) = (request.limit, request.takes_infos);
         let mut values = self.engine.fanout.labels(&run, request).await?;

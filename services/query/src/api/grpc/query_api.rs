@@ -1,6 +1,6 @@
 //! The Query API, which evaluates queries over gRPC. Rulers and distributed queries of Thanos use it.
 
-use super::{Services, TenantCheck, client_of};
+use super::{Services, client_of};
 use crate::api::MAX_POINTS;
 use crate::evaluate::query::{Query, When};
 use crate::evaluate::{QueryError, ReservedAnswer};
@@ -76,14 +76,13 @@ impl Services {
             seconds if seconds > 0 => Duration::from_secs(seconds as u64).min(self.0.timeout),
             _ => self.0.timeout,
         };
-        let is_ruler = tenant.is_empty();
         let tenant = self.0.tenancy.tenant(&tenant)?;
         let run = QueryRun::new(partial, replica_labels, store_matchers, tenant, timeout, self.0.engine.budget());
         if run.tenant.enforced.is_some()
             && let Ok(expr) = self.0.engine.engine.parse(&evaluation.text)
         {
-            let selectors = expr.selectors().into_iter().map(|selector| &selector.matchers[..]).collect();
-            self.0.check_tenant(&run, &TenantCheck { selectors, partial_response: partial, takes_infos, is_ruler })?;
+            let selectors = Vec::from_iter(expr.selectors().into_iter().map(|selector| &selector.matchers[..]));
+            self.0.check_tenant(&run, &selectors)?;
         }
         let mut query = Query {
             text: evaluation.text.clone(),
