@@ -143,6 +143,15 @@ async fn sampled_or_forced_queries_are_traced_from_caller_to_prometheus() {
     assert_eq!(call.attributes["server.address"], sidecar.grpc.to_string());
     assert_eq!(find("farview-sidecar", "thanos.Store/Series").parent, call.id);
 
+    // The same through a frontend.
+    let args = [tracing(&none.replace("ask", "front")), format!("--query-frontend.downstream-url={}", query.url())];
+    let frontend = start(dir.path(), "query-frontend", &args).await;
+    let request = http().get(format!("{}/api/v1/query?query=up", frontend.url()));
+    let answer = request.header("X-Thanos-Force-Tracing", "1").send().await.unwrap();
+    let of_frontend = answer.headers()["x-thanos-trace-id"].to_str().unwrap().to_owned();
+    let trace = collector.trace(&of_frontend, &["front", "ask"]).await;
+    assert!(trace.iter().all(|span| !span.parent.is_empty() || span.service == "front"), "{trace:#?}");
+
     // A trace that the caller has started.
     let (theirs, parent) = ("0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331");
     assert_eq!(ask("traceparent", &format!("00-{theirs}-{parent}-01")).await.as_deref(), Some(theirs));
@@ -153,8 +162,8 @@ async fn sampled_or_forced_queries_are_traced_from_caller_to_prometheus() {
     // Probes and the first queries must not be traced.
     let traces = collector.0.lock().iter().map(|span| span.trace.clone()).collect::<std::collections::BTreeSet<_>>();
     assert_eq!(traces.into_iter().collect::<Vec<_>>(), {
-        let mut both = vec![id, theirs.to_owned()];
-        both.sort();
-        both
+        let mut all = vec![id, of_frontend, theirs.to_owned()];
+        all.sort();
+        all
     });
 }

@@ -19,6 +19,7 @@ use farview_bootstrap::{CancellationToken, HttpServer, Process, Servers, Service
 use farview_config::tls::TlsClientSection;
 use farview_config::{Error, Flags, redact_url};
 use farview_httpclient::{HttpClient, HttpClientConfig};
+use farview_telemetry::spans;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use url::Url;
@@ -27,7 +28,7 @@ use url::Url;
 const HOP_HEADERS: [&str; 7] = ["connection", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade", "host"];
 /// The headers of a request that are always passed on. A name that ends with a hyphen is a prefix. Any other header may be the one in which
 /// the query service expects the tenant.
-const FORWARDED_HEADERS: [&str; 24] = [
+const FORWARDED_HEADERS: [&str; 25] = [
     "accept",
     "accept-",
     "access-control-",
@@ -52,6 +53,7 @@ const FORWARDED_HEADERS: [&str; 24] = [
     "x-prometheus-",
     "x-request-id",
     "x-rule-uid",
+    "x-thanos-force-tracing",
 ];
 /// The headers with which proxies describe the original request.
 const PROXY_HEADERS: [&str; 4] = ["x-forwarded-for", "x-forwarded-host", "x-forwarded-prefix", "x-forwarded-proto"];
@@ -140,11 +142,9 @@ struct Downstream {
 impl Downstream {
     fn forwards(&self, header: &HeaderName) -> bool {
         let name = header.as_str();
-        let flags = &self.flags;
-        let mut named = flags.forward_headers.iter().chain(&flags.org_headers).chain(&flags.user_header);
         FORWARDED_HEADERS.iter().any(|known| name == *known || known.ends_with('-') && name.starts_with(known))
             || PROXY_HEADERS.contains(&name)
-            || named.any(|known| known.eq_ignore_ascii_case(name))
+            || self.flags.forward_headers.iter().any(|known| known.eq_ignore_ascii_case(name))
     }
 }
 
@@ -177,6 +177,7 @@ async fn forward(State(downstream): State<Arc<Downstream>>, request: Request) ->
         }
         None => head.headers.remove(TENANT),
     };
+    spans::add_to_headers(&tracing::Span::current(), &mut head.headers);
     // The client would decompress the answer. This service compresses it instead.
     head.headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
     // The HTTP server limits the size of the body (--http.max-body-size).

@@ -100,7 +100,7 @@ pub(crate) struct FrontendFlags {
     /// HTTP header that identifies an organisation in the log of slow queries. Repeatable.
     #[arg(long = "query-frontend.org-id-header", value_name = "HEADER")]
     pub(crate) org_headers: Vec<String>,
-    /// HTTP header that `farview query-frontend` passes on, besides the standard ones and those of Grafana. Repeatable.
+    /// HTTP header that `farview query-frontend` passes on, besides those that the query service reads by default. Repeatable.
     #[arg(long = "query-frontend.forward-header", value_name = "HEADER")]
     pub(crate) forward_headers: Vec<String>,
     /// The same as --query.enable-x-functions.
