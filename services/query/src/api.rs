@@ -1,16 +1,18 @@
 //! The APIs of the service. The routes below are Prometheus' HTTP API with the parameters of Thanos, and [`grpc`] has the others.
 
 use crate::cache::Cache;
-use crate::config::Config;
+use crate::config::{Config, PartialLists};
 use crate::endpoints::Endpoints;
 use crate::evaluate::QueryEngine;
-use crate::request::Tenancy;
+use crate::request::{QueryRun, Tenancy};
 use axum::Router;
 use axum::routing::{MethodRouter, get, post};
 use collector::Collector;
+use error::ApiError;
 use farview_bootstrap::Right;
 use farview_config::Effective;
 use farview_telemetry::{BuildInfo, HttpMetrics, Readiness, RootRegistry};
+use params::Params;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,6 +65,7 @@ pub(crate) struct Settings {
     pub(crate) replica_labels: Vec<String>,
     /// `--query.partial-response`
     pub(crate) partial_response: bool,
+    pub(crate) partial_lists: PartialLists,
     /// `--query.timeout`
     pub(crate) timeout: Duration,
     /// `--query.default-step`, ms
@@ -99,6 +102,13 @@ pub(crate) struct Attempts {
     pub(crate) retries: u32,
 }
 
+impl Api {
+    /// Creates the state of a request for a list. `allows_partial` is the flag of its API.
+    fn list_run(&self, params: &Params, allows_partial: bool) -> Result<Arc<QueryRun>, ApiError> {
+        params.run_with(&self.settings, self.settings.partial_response && allows_partial, self.engine.budget())
+    }
+}
+
 impl Settings {
     /// Returns the default values that the flags set.
     pub(crate) fn new(config: &Config) -> Self {
@@ -109,6 +119,7 @@ impl Settings {
         Self {
             replica_labels: query.replica_labels.clone(),
             partial_response: query.partial_response,
+            partial_lists: query.partial_lists,
             timeout: query.timeout.into(),
             default_step: query.default_step.as_millis(),
             auto_downsampling: query.auto_downsampling,

@@ -238,6 +238,8 @@ pub(crate) struct QueryFlags {
     /// Return partial answers with warnings if endpoints are unavailable, instead of an error.
     #[arg(long = "query.partial-response", default_value_t = true)]
     pub(crate) partial_response: bool,
+    #[command(flatten)]
+    pub(crate) partial_lists: PartialLists,
     /// Default time range of label and series requests. 0s selects all data.
     #[arg(long = "query.metadata.default-time-range", default_value = "0s")]
     pub(crate) metadata_range: PromDuration,
@@ -378,21 +380,6 @@ struct AcceptedFlags {
     /// Accepted for compatibility with Thanos: the histogram buckets are fixed.
     #[arg(long = "query.telemetry.request-series-seconds-quantiles", hide = true)]
     telemetry_series: Vec<f64>,
-    /// Accepted for compatibility with Thanos: use --query.partial-response.
-    #[arg(long = "rule.partial-response", hide = true)]
-    rule_partial: bool,
-    /// Accepted for compatibility with Thanos: use --query.partial-response.
-    #[arg(long = "target.partial-response", hide = true)]
-    target_partial: bool,
-    /// Accepted for compatibility with Thanos: use --query.partial-response.
-    #[arg(long = "metric-metadata.partial-response", hide = true)]
-    metadata_partial: bool,
-    /// Accepted for compatibility with Thanos: use --query.partial-response.
-    #[arg(long = "exemplar.partial-response", hide = true)]
-    exemplar_partial: bool,
-    /// Accepted for compatibility with Thanos: use --query.partial-response.
-    #[arg(long = "status.partial-response", hide = true)]
-    status_partial: bool,
     /// Accepted for compatibility with Thanos: regular expressions are compiled once per query.
     #[arg(long = "matcher-cache-size", default_value_t = 0, hide = true)]
     matcher_cache_size: usize,
@@ -427,4 +414,24 @@ pub(crate) enum Mode {
 fn link(text: &str) -> Result<String, &'static str> {
     let is_valid = text.is_empty() || ["http://", "https://", "/"].iter().any(|start| text.starts_with(start));
     is_valid.then(|| text.to_owned()).ok_or("it must begin with http://, https:// or /")
+}
+
+/// The APIs besides queries and labels that may return partial answers.
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct PartialLists {
+    /// If false, overrides --query.partial-response for rules and alerts.
+    #[arg(long = "rule.partial-response", default_value_t = true)]
+    pub(crate) rules: bool,
+    /// If false, overrides --query.partial-response for targets and Alertmanagers.
+    #[arg(long = "target.partial-response", default_value_t = true)]
+    pub(crate) targets: bool,
+    /// If false, overrides --query.partial-response for metadata.
+    #[arg(long = "metric-metadata.partial-response", default_value_t = true)]
+    pub(crate) metadata: bool,
+    /// If false, overrides --query.partial-response for exemplars.
+    #[arg(long = "exemplar.partial-response", default_value_t = true)]
+    pub(crate) exemplars: bool,
+    /// If false, overrides --query.partial-response for TSDB statistics.
+    #[arg(long = "status.partial-response", default_value_t = true)]
+    pub(crate) statistics: bool,
 }

@@ -91,6 +91,20 @@ async fn failed_requests_are_retried_up_to_the_limit() {
 }
 
 #[tokio::test]
+async fn the_flag_of_a_list_makes_only_that_list_strict() {
+    let west = store(info(WEST), answers(vec![up()])).await;
+    let lists = [("rule", "rules"), ("target", "targets"), ("metric-metadata", "metadata")];
+    for (flag, strict) in lists {
+        let flags = [&format!("--no-{flag}.partial-response"), "--endpoint=127.0.0.1:1"];
+        let service = query(&[&west], &flags).await;
+        for (_, path) in lists {
+            let answer = service.get(&format!("/api/v1/{path}")).await;
+            assert_eq!(answer.status, if path == strict { 503 } else { 200 }, "{flag}: {answer:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_range_beyond_the_maximum_length_is_refused() {
     let west = store(info(WEST), answers(vec![up()])).await;
     assert_eq!(query(&[&west], &["--query-range.max-query-length=85s"]).await.get(GRAPH).await.status, 200);

@@ -72,7 +72,7 @@ pub(super) async fn rules(State(api): State<Arc<Api>>, params: Params) -> Result
     let list = |name: &str| params.all(name).map(str::to_owned).collect::<Vec<_>>();
     let (selectors, page) = (params.selectors("match[]")?, Page::of(&params)?);
     let with_alerts = !params.switch("exclude_alerts", false)?;
-    let run = params.run(&api.settings, api.engine.budget())?;
+    let run = api.list_run(&params, api.settings.partial_lists.rules)?;
     let filter = RuleFilter {
         rule_type,
         names: list("rule_name[]"),
@@ -101,7 +101,7 @@ pub(super) async fn rules(State(api): State<Arc<Api>>, params: Params) -> Result
 
 /// `/alerts`
 pub(super) async fn alerts(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
-    let run = params.run(&api.settings, api.engine.budget())?;
+    let run = api.list_run(&params, api.settings.partial_lists.rules)?;
     let filter = RuleFilter { rule_type: Some(RuleType::Alerting), ..RuleFilter::default() };
     let groups = api.collector.rules(&run, filter).await?;
     let alerts = groups.iter().flat_map(|group| &group.rules).filter_map(|rule| match &rule.kind {
@@ -119,7 +119,7 @@ pub(super) async fn targets(State(api): State<Arc<Api>>, params: Params) -> Resu
         Some("dropped") => TargetState::Dropped,
         Some(other) => return Err(ApiError::parameter("state", format_args!("not supported value {other:?}"))),
     };
-    let run = params.run(&api.settings, api.engine.budget())?;
+    let run = api.list_run(&params, api.settings.partial_lists.targets)?;
     let mut targets = api.collector.targets(&run, state).await?;
     if let Some(pool) = params.get("scrapePool").filter(|pool| !pool.is_empty()) {
         targets.active_targets.retain(|target| target.scrape_pool == pool);
@@ -152,7 +152,7 @@ pub(super) async fn targets(State(api): State<Arc<Api>>, params: Params) -> Resu
 
 /// `/scrape_pools`, as far as they have targets.
 pub(super) async fn scrape_pools(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
-    let run = params.run(&api.settings, api.engine.budget())?;
+    let run = api.list_run(&params, api.settings.partial_lists.targets)?;
     let targets = api.collector.targets(&run, TargetState::Active).await?.active_targets;
     let pools = std::collections::BTreeSet::from_iter(targets.iter().map(|target| &target.scrape_pool));
     Ok(response::json(&json!({ "scrapePools": pools }), &run.notes()))
@@ -160,7 +160,7 @@ pub(super) async fn scrape_pools(State(api): State<Arc<Api>>, params: Params) ->
 
 /// `/alertmanagers`
 pub(super) async fn alertmanagers(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
-    let run = params.run(&api.settings, api.engine.budget())?;
+    let run = api.list_run(&params, api.settings.partial_lists.targets)?;
     let request = ListRequest { list: lists::ALERTMANAGERS.to_owned(), limit: MAX_ENTRIES, ..ListRequest::default() };
     let active = api.collector.list(&run, request).await?;
     Ok(response::json(&json!({ "activeAlertmanagers": active, "droppedAlertmanagers": [] }), &run.notes()))
@@ -168,7 +168,7 @@ pub(super) async fn alertmanagers(State(api): State<Arc<Api>>, params: Params) -
 
 /// `/targets/metadata`
 pub(super) async fn target_metadata(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
-    let run = params.run(&api.settings, api.engine.budget())?;
+    let run = api.list_run(&params, api.settings.partial_lists.metadata)?;
     let request = ListRequest {
         list: lists::TARGET_METADATA.to_owned(),
         targets: matchers_to_proto(&params.matchers("match_target")?),
@@ -192,7 +192,7 @@ fn limit(params: &Params) -> Result<Option<u32>, ApiError> {
 /// `/metadata`
 pub(super) async fn metadata(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
     let limit = limit(&params)?;
-    let run = params.run(&api.settings, api.engine.budget())?;
+    let run = api.list_run(&params, api.settings.partial_lists.metadata)?;
     let metadata = api.collector.metadata(&run, params.get("metric").unwrap_or_default(), limit).await?;
     let take = limit.map_or(usize::MAX, |limit| limit as usize);
     let data = metadata.into_iter().take(take).map(|(name, metas)| {
@@ -217,7 +217,7 @@ pub(super) async fn exemplars(State(api): State<Arc<Api>>, params: Params) -> Re
     if expr.selectors().is_empty() {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    let run = params.run(&api.settings, api.engine.budget())?;
+    let run = api.list_run(&params, api.settings.partial_lists.exemplars)?;
     let all = api.collector.exemplars(&run, &expr, range).await?;
     let data = all.iter().map(|series| {
         let exemplars = series.exemplars.iter().map(|exemplar| {

@@ -150,7 +150,7 @@ pub(super) async fn tsdb(State(api): State<Arc<Api>>, params: Params) -> Result<
         limit => u32::try_from(limit).unwrap_or(u32::MAX),
     };
     let matchers = params.one_selector("match[]")?;
-    let run = params.run(&api.settings, api.engine.budget())?;
+    let run = api.list_run(&params, api.settings.partial_lists.statistics)?;
     let status = api.collector.tsdb_status(&run, limit, &matchers).await?;
     Ok(response::json(&json!(status), &run.notes()))
 }
