@@ -284,7 +284,9 @@ fn invalid_arguments<S: Services>(spec: &Value) -> Vec<String> {
 /// Checks the Secrets that the sidecar of an object of the kind `Prometheus` reads, if they are in the manifests.
 fn check_secrets<S: Services>(manifests: &Manifests, object: &Value, service: &mut Service) {
     for (field, format) in [("objectStorageConfig", Format::Bucket), ("tracingConfig", Format::Tracing)] {
-        let reference = &object["spec"]["thanos"][field];
+        let thanos = &object["spec"]["thanos"];
+        // A file takes precedence over the Secret.
+        let reference = if thanos[format!("{field}File")].is_null() { &thanos[field] } else { &Value::Null };
         let Some(data) = manifests.data("Secret", namespace(object), &reference["name"]) else { continue };
         let key = text(&reference["key"]);
         let origin = format!("{key} in Secret {}", text(&reference["name"]));

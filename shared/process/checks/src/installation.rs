@@ -129,7 +129,9 @@ impl<'a> Installation<'a> {
 
     /// Returns whether some endpoints have data about which the report says nothing.
     pub(crate) fn has_blind_spots(&self) -> bool {
-        self.endpoints().any(|(_, endpoint)| endpoint.service.is_none())
+        // A service that withholds its facts reports no component.
+        let is_withheld = |id: &String| self.services.iter().any(|one| one.id == *id && one.component.is_empty());
+        self.endpoints().any(|(_, endpoint)| endpoint.service.as_ref().is_none_or(is_withheld))
             || self.all("store").any(|store| store.inventory.is_none())
             || self.queries().any(|(_, query)| !query.missing.is_empty())
     }

@@ -151,6 +151,13 @@ fn is_found(check: &str, mut services: Vec<Service>) -> bool {
 }
 
 #[test]
+fn a_store_may_be_behind_a_service_that_withholds_its_facts() {
+    let ruler = || Service { buckets: vec![Default::default()], ..service("rule") };
+    assert!(is_found("blocks-unserved", vec![ruler()]));
+    assert!(!is_found("blocks-unserved", vec![ruler(), Service { id: "lower".to_owned(), ..Service::default() }]));
+}
+
+#[test]
 fn doubled_and_missing_data_are_reported() {
     let label = |name: &str, value: &str| farview_facts::Labels::from([(name.to_owned(), value.to_owned())]);
     for is_wrong in [true, false] {
@@ -177,7 +184,8 @@ fn doubled_and_missing_data_are_reported() {
         let pushed_twice = ["old", if is_wrong { "new" } else { "old" }].map(|server| (7, label("prometheus", server)));
         let slowest_pushed_job = slowest_job.clone();
         let server = |id, targets| {
-            let prometheus = Prometheus { labels: label("prometheus", id), targets, ..Prometheus::default() };
+            let labels = label("prometheus", id).into_iter().chain(label("cluster", "west")).collect();
+            let prometheus = Prometheus { labels, targets, ..Prometheus::default() };
             Service { prometheus: Some(Ok(prometheus)), ..sidecar(id, Prometheus::default()) }
         };
         for (check, services) in [

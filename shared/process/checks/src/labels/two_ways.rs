@@ -40,14 +40,16 @@ fn of_senders<'a>(receivers: &[&'a Service], ignored: &BTreeSet<&str>) -> BTreeM
 fn of_servers(first: Server<'_>, second: Server<'_>, ignored: &BTreeSet<&str>) -> Option<Finding> {
     let [own, other] = [first, second].map(|(_, server)| without(&server.labels, ignored));
     let is_equal = |name: &String| names_sender(name) || own.get(name) == other.get(name);
-    let is_one_place = own != other && own.keys().chain(other.keys()).all(is_equal);
+    // Without another label, the names of the servers may be those of their clusters.
+    let has_place = own.keys().any(|name| !names_sender(name));
+    let is_one_place = has_place && own != other && own.keys().chain(other.keys()).all(is_equal);
     let has_some = || common_targets(first.1, second.1).is_some_and(|share| share > 0.0 && share < REPLICAS_FROM);
     (is_one_place && has_some()).then(|| {
         let finding = Finding::new(
             Warning,
-            format!("The servers {} and {} scrape some of the same targets.", labels(&own), labels(&other)),
-            "Sums and counts over these targets are twice as high, unless they select one server.",
-            "Scrape each target with one of the servers.",
+            format!("The servers {} and {} have targets with the same job and instance.", labels(&own), labels(&other)),
+            "If these are the same targets, sums and counts over both servers are twice as high.",
+            "Scrape each target with one of the servers. If the targets differ, give their jobs different names.",
         );
         finding.at(first.0)
     })
