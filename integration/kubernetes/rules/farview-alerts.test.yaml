@@ -23,7 +23,7 @@ tests:
       - {series: 'farview_tls_certificate_expiry_timestamp_seconds{pod="query-0", use="grpc"}', values: 604800x60}
       - {series: 'farview_panics_total{pod="query-0"}', values: 0x60}
       - {series: 'up{job="farview-store", pod="store-0"}', values: 1x60}
-      - {series: 'thanos_blocks_meta_syncs_total{pod="store-0"}', values: 0+1x60}
+      - {series: 'thanos_blocks_meta_sync_duration_seconds_count{pod="store-0"}', values: 0+1x60}
       - {series: 'thanos_blocks_meta_sync_failures_total{pod="store-0"}', values: 0x20 1x40}
       - {series: 'farview_store_quarantined_blocks{pod="store-0"}', values: 0x60}
       - {series: 'farview_compact_units_aside{job="farview-compact", pod="compact-0"}', values: 0x60}
@@ -76,7 +76,7 @@ tests:
       - {series: 'farview_member_stepped_aside{pod="query-0"}', values: 1x60}
       - {series: 'farview_panics_total{pod="query-0"}', values: 0 1x60}
       - {series: 'up{job="farview-store", pod="store-0"}', values: 0x60}
-      - {series: 'thanos_blocks_meta_syncs_total{pod="store-0"}', values: 0+6x60}
+      - {series: 'thanos_blocks_meta_sync_duration_seconds_count{pod="store-0"}', values: 1x60}
       - {series: 'thanos_blocks_meta_sync_failures_total{pod="store-0"}', values: 0+6x60}
       - {series: 'farview_store_quarantined_blocks{pod="store-0"}', values: 2x60}
       - {series: 'farview_compact_units_aside{job="farview-compact", pod="compact-0"}', values: 1x60}

@@ -61,7 +61,8 @@ groups:
           description: Other stores with the same blocks answer queries. If they fail too, answers have a warning that data are missing.
           runbook_url: docs/guides/runbooks.md#farviewstoredown
       - alert: FarviewStoreDoesNotSeeTheBucket
-        expr: increase(thanos_blocks_meta_sync_failures_total[10m]) > 0 and increase(thanos_blocks_meta_syncs_total[10m]) - increase(thanos_blocks_meta_sync_failures_total[10m]) < 0.5
+        # Only a listing that succeeds has a duration.
+        expr: increase(thanos_blocks_meta_sync_failures_total[10m]) > 0 and increase(thanos_blocks_meta_sync_duration_seconds_count[10m]) == 0
         for: 10m
         labels: {severity: critical}
         annotations:
