@@ -9,7 +9,7 @@ use crate::refusal::Refusal;
 use crate::tenants::Tenants;
 use arc_swap::ArcSwap;
 use axum::http::StatusCode;
-use farview_head::{SeriesRef, Stream};
+use farview_head::{Selection, SeriesRef, Stream};
 use farview_journal::{Explosion, Growth, Journal};
 use farview_model::time::rfc3339_seconds;
 use farview_model::{Labels, Matcher, Slots, TimeRange};
@@ -272,6 +272,16 @@ fn restrict(
         |series: &SeriesRef<'_>| share.counts_ended || !series.has_ended() && series.range().maxt >= share.active_since;
     let (others, ended): (Vec<_>, Vec<_>) =
         all.iter().flat_map(|series| series.iter()).filter(is_free).partition(counts);
+    if own.is_empty() && !share.counts_ended && others.len() <= MAX_GENERATIONS * share.series {
+        let of_replica = |series: &Selection| {
+            let active = series.iter().filter(counts).map(|one| (1, one.range()));
+            active.reduce(|(count, all), (_, times)| (count + 1, all.union(times)))
+        };
+        let replaced = growth::count_replaced(all.iter().filter_map(of_replica).collect());
+        if replaced > 0 && others.len() - replaced <= share.series {
+            return;
+        }
+    }
     // Beside restricted series that exist, a configured limit leaves the others room for a tenth of it.
     let spared = own.iter().map(|one| one.spared).min().filter(|_| share.limit != Limit::Memory);
     let room = spared.map_or(share.series, |spared| share.series.min(spared + share.series / 10));

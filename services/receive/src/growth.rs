@@ -79,6 +79,24 @@ pub(crate) fn count_live(series: &[SeriesRef<'_>], ended: &[SeriesRef<'_>]) -> u
     jobs.values().map(Job::count_live).sum()
 }
 
+/// Returns the number of series that agents have left behind when they were replaced by ones with another replica label. `replicas` has the
+/// number of active series of each agent, and the times of their samples. One that goes on beside a new one was not replaced.
+pub(crate) fn count_replaced(mut replicas: Vec<(usize, TimeRange)>) -> usize {
+    replicas.sort_by_key(|(_, times)| times.mint);
+    let mut earlier: Vec<(usize, TimeRange)> = Vec::new();
+    let mut replaced = 0;
+    for (count, times) in replicas {
+        let is_predecessor =
+            |other: &TimeRange| other.mint + LIVE_FOR < times.mint && other.maxt < times.mint + LIVE_FOR;
+        let candidates = earlier.iter().enumerate().filter(|(_, (_, other))| is_predecessor(other));
+        if let Some((at, _)) = candidates.min_by_key(|(_, (size, other))| (size.abs_diff(count), other.maxt)) {
+            replaced += earlier.swap_remove(at).0.min(count);
+        }
+        earlier.push((count, times));
+    }
+    replaced
+}
+
 /// The numbers of series of the recent targets of a job.
 #[derive(Default)]
 struct Job {
@@ -257,6 +275,18 @@ mod tests {
         let all = select(&[pods(0..100, 0..10, 0, requests), pods(100..200, 0..10, LATER, requests)]);
         let all = Vec::from_iter(all.iter());
         assert_eq!((grown_targets(&all, &[], 1).len(), count_live(&all, &[])), (0, 1_000));
+    }
+
+    #[test]
+    fn an_agent_with_a_new_name_replaces_one_that_does_not_go_on() {
+        let replaced = |old: &[i64], until: i64| {
+            let old = old.iter().map(|last| (700, TimeRange::new(0, *last)));
+            count_replaced(old.chain([(600, TimeRange::new(LATER, until))]).collect())
+        };
+        assert_eq!(replaced(&[LATER, LATER], LATER), 600);
+        assert_eq!(replaced(&[LATER, 2 * LATER], 2 * LATER), 600);
+        assert_eq!(replaced(&[2 * LATER], 2 * LATER), 0);
+        assert_eq!(count_replaced(vec![(700, TimeRange::new(0, 0)), (700, TimeRange::new(1, 1))]), 0);
     }
 
     #[test]
