@@ -206,18 +206,24 @@ impl Deliveries {
             info.backlog_after = Some(backlog.arrived_until.min(info.backlog_after.unwrap_or(i64::MAX)));
         }
         drop(backlogs);
-        senders.values_mut().for_each(|info| self.add_other_tenants(info));
+        self.add_other_tenants(&mut senders);
         let results = streams.iter().flat_map(|stream| rulers::waiting_results(stream, slots, now)).take(MAX_SENDERS);
         let results = Vec::from_iter(results);
         results.iter().for_each(|info| self.late.note_result(info.labels.metric_name()));
         *self.announced.lock() = (senders.into_values().chain(results).collect(), slots);
     }
 
-    /// Lets a sender count for all tenants if these are split. The other series of a target need not have the tenant of its `up`.
-    fn add_other_tenants(&self, info: &mut SenderInfo) {
+    /// Lets a sender count for all tenants if these are split. The other series of a target need not have the tenant of its `up`. Only the
+    /// steady tenant with the newest scrape stands for the agent, because the jobs of the others may have been removed.
+    fn add_other_tenants(&self, senders: &mut BTreeMap<Key, SenderInfo>) {
         let Some(tenant) = &self.split_tenants else { return };
-        let all = info.other_labels.iter().chain([&info.labels]);
-        info.other_labels = all.map(|labels| labels.without(|name| name == tenant)).collect();
+        let of_any_tenant = |labels: &Labels| labels.without(|name| name == tenant);
+        let mut all = Vec::from_iter(senders.iter_mut());
+        all.sort_by_key(|(_, info)| std::cmp::Reverse((info.is_steady, info.last_scrape)));
+        let mut agents = BTreeSet::new();
+        for (_, info) in all.into_iter().filter(|((labels, shard), _)| agents.insert((of_any_tenant(labels), shard))) {
+            info.other_labels = info.other_labels.iter().chain([&info.labels]).map(of_any_tenant).collect();
+        }
     }
 
     fn targets<'a>(&self, found: &'a [ScrapeSeries<'_>], now: i64) -> Targets<'a> {
@@ -876,7 +882,9 @@ mod tests {
 
     #[test]
     fn an_agent_does_not_answer_for_a_target_that_only_its_silent_replica_has_reached() {
-        for (failing, expected) in [(10..=40, Some(30 * MINUTE)), (32..=40, None), (10..=38, None)] {
+        for (failing, expected) in
+            [(10..=40, Some(30 * MINUTE)), (31..=40, Some(30 * MINUTE)), (32..=40, None), (10..=38, None)]
+        {
             let head = Head::new(0);
             add_series(&head, ["a", "west", "up", "shop"], minutes(0..=30), 1.0);
             for minute in 0..=40 {
@@ -909,6 +917,14 @@ mod tests {
         let deliveries = Deliveries::new(&farview_config::parse::<crate::Config>(flags).unwrap().tenants);
         let info = announced(&deliveries, &head, 40 * MINUTE).unwrap();
         assert_eq!(info.other_labels, [Labels::from_pairs([("cluster", "far west")])]);
+
+        let mut points = Vec::new();
+        minutes(0..=40).for_each(|time| point::put_sample(&mut points, time, 0, 1.0));
+        let mut out = RecordWriter::new(&Labels::from_pairs([("tenant_id", "bank")]));
+        out.series(&record::key(&Labels::from_pairs([(METRIC_NAME, "up"), ("cluster", "far west")])), &points);
+        head.add(0, &out.finish(), Slots::ALL).unwrap();
+        let removed = announced(&deliveries, &head, 40 * MINUTE).unwrap();
+        assert!(removed.labels.get("tenant_id") == Some("t") && removed.other_labels.is_empty(), "{removed:?}");
     }
 
     #[test]

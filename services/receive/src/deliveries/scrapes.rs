@@ -78,7 +78,8 @@ fn stuck_at(going: &[Target<'_>], now: i64) -> Option<i64> {
     running.map(|all| end_of_queue(all, now)).collect::<Option<Vec<_>>>()?.into_iter().max()
 }
 
-/// Returns the last scrape of a silent replica, if that one has reached a target that the others have failed to reach since then.
+/// Returns the last scrape of a silent replica, if that one has reached a target that the others have failed to reach since then. When a
+/// zone is cut off, they begin to fail with their next scrape.
 fn end_of_only_replica(going: &[Target<'_>], last_scrape: i64) -> Option<i64> {
     going.iter().find(|target| target.has_silent_replica)?;
     let running = going.iter().filter(|target| last_scrape - target.last() <= QUEUE_SPREAD);
@@ -91,9 +92,8 @@ fn end_of_only_replica(going: &[Target<'_>], last_scrape: i64) -> Option<i64> {
         let own = silent.into_iter().max_by_key(|target| target.last())?;
         let end = own.last();
         let fails = |time| move |target: &&Target<'_>| target.was_up(time) == Some(false);
-        let is_alone = last_scrape - end > interval_of(own)? + QUEUE_SPREAD
-            && others.iter().all(fails(last_scrape))
-            && others.iter().any(fails(end));
+        let next = end + interval_of(own)? + QUEUE_SPREAD;
+        let is_alone = last_scrape > next && others.iter().all(fails(last_scrape)) && others.iter().any(fails(next));
         (is_alone && own.was_up(end)?).then_some(end)
     };
     let has_failure =
