@@ -6,7 +6,7 @@
 //! can give its results any labels. `cluster:up{cluster="east"}` gets none if `east` is another sender or has a sidecar.
 //!
 //! A rule that reads `cluster:up[1h]` carries the error for another hour. Rulers announce what their rules read, so its results get the info
-//! for that much longer.
+//! for that much longer. The ranges of a ruler that is no endpoint are unknown, so the info about its results has no end.
 
 use super::rulers::ALERTS;
 use super::{EndpointCriteria, Ledger};
@@ -54,6 +54,11 @@ impl Ledger {
                 inputs.entry(result).or_default().push((input, *reach));
             }
         }
+        let rulers = self.records().flat_map(|record| &record.rules);
+        let known = BTreeSet::from_iter(rulers.flat_map(|rules| &rules.names).map(String::as_str));
+        for result in self.result_names().filter(|name| !known.contains(name)) {
+            inputs.entry(result).or_default().push(("", i64::MAX));
+        }
         let derived = total_reaches(&inputs).into_iter().filter(|(_, reach)| *reach > 0);
         derived.map(|(result, reach)| (result.to_owned(), reach)).collect()
     }
@@ -65,7 +70,10 @@ impl Ledger {
         }
         let derived = self.derived_results.iter().filter(|(name, _)| criteria.matches_metric(name));
         let reach = derived.map(|(_, reach)| *reach).max().unwrap_or(0);
-        let extended = |times: &TimeRange| TimeRange::new(times.mint, times.maxt.saturating_add(reach));
+        let extended = |times: &TimeRange| match reach {
+            i64::MAX => TimeRange::new(times.mint, times.maxt.max(criteria.range.maxt)),
+            reach => TimeRange::new(times.mint, times.maxt.saturating_add(reach)),
+        };
         let mut found: BTreeMap<&str, TimeRange> = BTreeMap::new();
         for sender in self.late_backlogs.iter().filter(|info| info.labels.get(METRIC_NAME).is_none()) {
             let times = sender.late_backlogs.iter().map(extended).filter(|times| times.overlaps(criteria.range));
@@ -178,7 +186,7 @@ mod tests {
             ("job:up:sum", "global", 15, true),
             ("ALERTS", "west", 15, true),
             ("targets_up", "west", 15, true),
-            ("targets_up", "west", 21, false),
+            ("targets_up", "west", 21, true),
             ("up", "west", 15, false),
             ("job:up:sum", "east", 15, false),
             ("job:up:sum", "west", 21, false),

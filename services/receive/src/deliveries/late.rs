@@ -6,7 +6,7 @@
 //! For example, `up` has a gap from 12:00 to 12:30, and rules fill their series at 12:31. The samples of 12:10 arrive at 12:40. The results
 //! from 12:00 to 12:40 may lack them.
 //!
-//! Query services recognise the results of a ruler that is not their endpoint by a colon in the name. The names without one are kept here.
+//! Query services do not know the rules of a ruler that is not their endpoint. The names of its results are therefore kept here.
 //!
 //! The members keep their findings in one object of the bucket. Each adds its own ones to it, until the object has them all.
 //!
@@ -30,7 +30,7 @@ const MAX_SENDERS: usize = 1_000;
 /// Maximum number of gaps, and of late backlogs, of a sender.
 const MAX_TIMES: usize = 64;
 /// Maximum number of metric names in the entry [`RESULTS`].
-const MAX_RESULTS: usize = 2_000;
+const MAX_RESULTS: usize = 5_000;
 /// The name of the entry for the results of rules. The name of each sender contains `@`.
 const RESULTS: &str = "results";
 /// Maximum size of the object, in bytes.
@@ -170,16 +170,13 @@ impl LateBacklogs {
 
     /// Records that a ruler waits for the data of a metric, which it may later store without a backlog.
     pub(super) fn note_result(&self, metric: &str) {
-        if metric.contains(':') {
-            return;
-        }
         let State { senders, is_stored } = &mut *self.0.lock();
         let metrics = &mut senders.entry(RESULTS.to_owned()).or_default().metrics;
         if metrics.len() < MAX_RESULTS && metrics.insert(metric.to_owned()) {
             *is_stored = false;
             if metrics.len() == MAX_RESULTS {
                 tracing::warn!(
-                    "{MAX_RESULTS} recorded metrics have no colon in their name; further ones get the info about a late backlog only \
+                    "{MAX_RESULTS} recorded metrics are known; further ones get the info about a late backlog only \
                      if their ruler is an endpoint of the query services"
                 );
             }
@@ -267,13 +264,16 @@ mod tests {
     }
 
     #[test]
-    fn results_without_a_colon_are_announced_only_beside_a_late_backlog() {
+    fn the_names_of_results_are_announced_only_beside_a_late_backlog() {
         let backlogs = LateBacklogs::default();
         ["job:up:sum", "targets_up"].into_iter().for_each(|metric| backlogs.note_result(metric));
         assert_eq!(backlogs.announced(), []);
         let found = Senders::from([("west".to_owned(), Sender { late: vec![(0, 5)], ..Sender::default() })]);
         add(&mut backlogs.0.lock().senders, found, 0);
         let announced = backlogs.announced();
-        assert_eq!(Vec::from_iter(announced.iter().map(|info| info.labels.metric_name())), ["", "targets_up"]);
+        assert_eq!(
+            Vec::from_iter(announced.iter().map(|info| info.labels.metric_name())),
+            ["", "job:up:sum", "targets_up"]
+        );
     }
 }
