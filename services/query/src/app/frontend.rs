@@ -28,7 +28,7 @@ use url::Url;
 const HOP_HEADERS: [&str; 7] = ["connection", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade", "host"];
 /// The headers of a request that are always passed on. A name that ends with a hyphen is a prefix. Any other header may be the one in which
 /// the query service expects the tenant.
-const FORWARDED_HEADERS: [&str; 25] = [
+const FORWARDED_HEADERS: [&str; 29] = [
     "accept",
     "accept-",
     "access-control-",
@@ -48,6 +48,10 @@ const FORWARDED_HEADERS: [&str; 25] = [
     "user-agent",
     "x-b3-",
     "x-dashboard-uid",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-prefix",
+    "x-forwarded-proto",
     "x-grafana-user",
     "x-panel-id",
     "x-prometheus-",
@@ -55,8 +59,6 @@ const FORWARDED_HEADERS: [&str; 25] = [
     "x-rule-uid",
     "x-thanos-force-tracing",
 ];
-/// The headers with which proxies describe the original request.
-const PROXY_HEADERS: [&str; 4] = ["x-forwarded-for", "x-forwarded-host", "x-forwarded-prefix", "x-forwarded-proto"];
 const IDLE_CONNECTIONS: usize = 100;
 /// The header in which a query service gets the tenant.
 pub(super) const TENANT: &str = "thanos-tenant";
@@ -143,7 +145,6 @@ impl Downstream {
     fn forwards(&self, header: &HeaderName) -> bool {
         let name = header.as_str();
         FORWARDED_HEADERS.iter().any(|known| name == *known || known.ends_with('-') && name.starts_with(known))
-            || PROXY_HEADERS.contains(&name)
             || self.flags.forward_headers.iter().any(|known| known.eq_ignore_ascii_case(name))
     }
 }

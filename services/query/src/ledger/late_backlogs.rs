@@ -54,8 +54,7 @@ impl Ledger {
                 inputs.entry(result).or_default().push((input, *reach));
             }
         }
-        let rulers = self.records().flat_map(|record| &record.rules);
-        let known = BTreeSet::from_iter(rulers.flat_map(|rules| &rules.names).map(String::as_str));
+        let known = BTreeSet::from_iter(self.rule_names());
         for result in self.result_names().filter(|name| !known.contains(name)) {
             inputs.entry(result).or_default().push(("", i64::MAX));
         }
@@ -86,11 +85,14 @@ impl Ledger {
         found.into_iter().take(MAX_NOTICES).map(|(name, times)| notice::late_backlog(name, times)).collect()
     }
 
+    fn rule_names(&self) -> impl Iterator<Item = &str> {
+        self.records().flat_map(|record| &record.rules).flat_map(|rules| &rules.names).map(String::as_str)
+    }
+
     /// Returns the names of the rules and results that rulers and receivers announce.
     fn result_names(&self) -> impl Iterator<Item = &str> {
-        let of_rulers = self.records().flat_map(|record| &record.rules).flat_map(|rules| &rules.names);
         let of_receivers = self.late_backlogs.iter().filter_map(|info| info.labels.get(METRIC_NAME));
-        of_rulers.map(String::as_str).chain(of_receivers)
+        self.rule_names().chain(of_receivers)
     }
 
     /// Reports whether a request can select results of rules. Those of unknown or removed rules have a colon in their name, or the receivers
