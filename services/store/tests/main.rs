@@ -9,6 +9,7 @@ mod caches;
 mod disorder;
 mod encodings;
 mod faults;
+mod fingerprints;
 mod golden;
 mod pages;
 mod thanos_arguments;

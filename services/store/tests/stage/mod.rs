@@ -19,7 +19,7 @@ use tonic::transport::{Channel, Endpoint};
 
 /// A running store.
 pub(crate) struct Stage {
-    channel: Channel,
+    pub(crate) channel: Channel,
     readiness: Readiness,
     registry: RootRegistry,
     http: SocketAddr,
