@@ -111,6 +111,36 @@ async fn one_pass_merges_and_downsamples_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_count_keeps_its_info_after_receivers_that_may_have_two_servers_were_merged() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let data = Data::folder(dir);
+    // The replica 300 scrapes half an interval after the first one.
+    for (tenant, second) in [("even", 300), ("uneven", 1)] {
+        data.upload(&[("tenant_id", tenant), ("receive_replica", "0")], 0, (0..24).chain([25])).await;
+        data.upload(&[("tenant_id", tenant), ("receive_replica", "1")], second, (0..24).chain([25])).await;
+    }
+    let log = compact(&data, dir, &["--deduplication.replica-label=receive_replica", "--delete-delay=0s"]).await;
+    assert_eq!(data.lengths(300_000).await, [(48, 48); 2], "{log}");
+    let mut store = data.start(dir, "store", "store", &[]);
+    store.ready().await.unwrap();
+    let args = [format!("--endpoint={}", store.grpc), "--query.replica-label=receive_replica".to_owned()];
+    let binary = farview_integration::binary().unwrap();
+    let mut query = Farview::start(&binary, dir, "query", "query", (free().unwrap(), free().unwrap()), &args).unwrap();
+    query.ready().await.unwrap();
+    let time = ((START + DAY) / 1_000).to_string();
+    for resolution in ["0s", "5m"] {
+        for (func, tenant, has_info) in [("count", "even", true), ("max", "even", false), ("count", "uneven", false)] {
+            let text = format!("sum({func}_over_time(mesh_errors_total{{tenant_id='{tenant}'}}[6h]))");
+            let params = [("time", time.as_str()), ("max_source_resolution", resolution)];
+            let answer = query.until(&text, &params, "a result", |answer| answer.vector().len() == 1).await.unwrap();
+            let is_reported = answer.infos().iter().any(|info| info.contains("receivers that take turns"));
+            assert_eq!(is_reported, has_info, "{text} {resolution}: {answer:?}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_block_stops_only_its_own_range() {
     let dir = tempfile::tempdir().unwrap();
     let data = Data::folder(dir.path());

@@ -13,6 +13,7 @@ use std::sync::Arc;
 /// Returns the `meta.json` for the result of a plan.
 pub(crate) fn describe(plan: &Plan, id: BlockId, written: Written, now: i64) -> BlockMeta {
     let uploaded = jiff::Timestamp::from_millisecond(now).unwrap_or_default().to_string();
+    let two_servers = written.two_servers.clone();
     let is_copy = plan.kind == Kind::Downsample || matches!(plan.task, Task::Remove(..));
     let mut meta = match plan.inputs.first().filter(|_| is_copy) {
         Some(input) => describe_downsampled(&input.meta, id, plan.resolution, &written, uploaded),
@@ -38,6 +39,7 @@ pub(crate) fn describe(plan: &Plan, id: BlockId, written: Written, now: i64) -> 
     };
     inputs.extend(previous);
     let mut provenance = Provenance::derive(id, &inputs, operation);
+    provenance.two_servers.extend(two_servers);
     if provenance.rollup.is_none() {
         provenance.regular = Some(regular_ranges(&plan.inputs));
     }

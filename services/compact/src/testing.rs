@@ -69,7 +69,7 @@ pub(crate) fn planner<'a>(groups: &'a Groups, rules: &'a Rules, now: i64) -> Pla
 
 /// Returns the block that a plan creates.
 pub(crate) fn result(plan: &Plan, number: u32) -> FetchedBlock {
-    let written = Written { stats: Stats::default(), range: None, files: Vec::new(), index_stats: Default::default() };
+    let written = Written::default();
     change(block(number, 0, 0, &[]), |meta| *meta = crate::result::describe(plan, id(number), written, 0))
 }
 

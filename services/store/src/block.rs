@@ -9,7 +9,7 @@ use crate::memory::Memory;
 use crate::metrics::ReadMetrics;
 use crate::pieces::{Pieces, Source};
 use bytes::Bytes;
-use farview_block::{BlockId, BlockMeta, BlockObjects, FetchedBlock, Provenance};
+use farview_block::{BlockId, BlockMeta, BlockObjects, FetchedBlock, MetricSet, Provenance};
 use farview_model::{ExternalLabels, METRIC_NAME, TimeRange};
 use farview_objstore::{Bucket, Purpose};
 use parking_lot::Mutex;
@@ -81,6 +81,8 @@ pub(crate) struct Block {
     damage: Option<String>,
     has_all_files: bool,
     pub(crate) is_of_thanos_receiver: bool,
+    /// See [`Provenance::two_servers`].
+    pub(crate) two_servers: MetricSet,
     /// The slot by which stores divide blocks.
     pub(crate) slot: u8,
     /// Estimated maximum size of a series in the index, in bytes.
@@ -118,7 +120,7 @@ impl Block {
             files.update(&size.to_be_bytes());
         }
         let (stats, estimates) = (meta.index_stats(), access.estimates);
-        let exempt = Provenance::of(&meta).exempt;
+        let Provenance { exempt, two_servers, .. } = Provenance::of(&meta);
         let noun = if farview_block::inventory::provenance::is_rollup(&meta) { "roll-up" } else { "block" };
         let has_all_files = block.missing_file().is_none();
         let effect = if has_all_files { "" } else { " and is not read" };
@@ -126,6 +128,7 @@ impl Block {
             exempt: exempt.iter().map(BlockId::to_string).collect(),
             damage: block.damage().map(|damage| format!("{noun} {} is damaged{effect}: {damage}", meta.ulid)),
             has_all_files,
+            two_servers,
             is_of_thanos_receiver: farview_block::inventory::provenance::is_of_thanos_receiver(&meta),
             series_len: known([stats.series_max_size, estimates.series, SERIES_LEN], MAX_SERIES_LEN),
             chunk_len: known([stats.chunk_max_size, estimates.chunk, CHUNK_LEN], MAX_CHUNK_LEN),

@@ -29,13 +29,13 @@ use farview_config::TimeOrDuration;
 use farview_model::downsampled::Resolutions;
 use farview_model::rollup::{Covered, Role, is_internal};
 use farview_model::time::unix_millis;
-use farview_model::{BudgetExceeded, ErrorKind, Matcher, Slots, TimeRange, TimeSet};
+use farview_model::{BudgetExceeded, ErrorKind, Matcher, Samples, Slots, TimeRange, TimeSet};
 use farview_proto::hintspb;
 use farview_series::ChunkSeries;
 use farview_storeapi::request::matchers_from_proto;
 use farview_storeapi::{
-    AnswerLimits, AnswerWriter, LabelsAnswer, LabelsRequest, PartialResponse, SelectRequest, SelectStream, Store,
-    StoreError, times,
+    AnswerLimits, AnswerWriter, LabelsAnswer, LabelsRequest, Notice, PartialResponse, SelectRequest, SelectStream,
+    Store, StoreError, times,
 };
 use futures::{StreamExt, stream};
 use prost::Message;
@@ -339,6 +339,12 @@ fn ranks(blocks: &[(Arc<Block>, Arc<[Matcher]>)], request: &SelectRequest) -> Ve
     all.iter().map(|labels| sorted.partition_point(|other| *other < labels)).collect()
 }
 
+/// Returns the info for a request whose function may count samples of these blocks twice.
+fn two_servers(blocks: &[(Arc<Block>, Arc<[Matcher]>)], request: &SelectRequest) -> Option<Notice> {
+    blocks.iter().find(|(block, matchers)| block.two_servers.may_match(matchers))?;
+    Samples::two_servers_info(&request.hints.as_ref()?.func).map(Notice::info)
+}
+
 fn check_slots(set: &BlockSet, slots: Option<Slots>) -> Result<(), StoreError> {
     let Some(slots) = slots.filter(|slots| !set.slots.contains_all(*slots)) else { return Ok(()) };
     Err(StoreError::new(
@@ -409,6 +415,8 @@ impl Store for BucketStore {
         let (plan, expired) = self.within_limits(planning).await??;
         let coarser = self.within_limits(resolutions::coarser_times(plan.too_coarse, self.limits.lazy_config)).await?;
         let coarser = coarser.into_iter().chain(expired.coarser).reduce(either);
+        let infos = coarser.map(|(range, resolution)| farview_storeapi::notice::coarser(range, resolution));
+        let infos = infos.into_iter().chain(two_servers(&plan.blocks, &request)).collect();
         self.metrics.series_blocks_queried.observe(plan.blocks.len() as f64);
         let budget = self.memory.budget.child("--store.limits.request-bytes", self.limits.bytes);
         let held = budget.reserve(BLOCK_COST * plan.blocks.len() as u64).map_err(budget_error)?;
@@ -450,7 +458,7 @@ impl Store for BucketStore {
         let relay = Relay {
             inputs,
             missing: plan.missing.into_iter().chain(expired.damaged).collect(),
-            coarser: coarser.map(|(range, resolution)| farview_storeapi::notice::coarser(range, resolution)),
+            infos,
             markers: plan.markers,
             remarks: expired.warning.into_iter().chain(self.deletions.problem()).collect(),
             request: task,

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use farview_block::Provenance;
 use farview_block::change::Objects;
 use farview_block::{
-    BlockError, BlockFile, BlockId, BlockMeta, BlockObjects, DeletionMark, Fetched, FetchedBlock, IndexStats, MarkFile,
-    NoCompactMark, NoDownsampleMark, Stats,
+    BlockError, BlockFile, BlockId, BlockMeta, BlockObjects, DeletionMark, Fetched, FetchedBlock, MarkFile,
+    NoCompactMark, NoDownsampleMark,
 };
 use farview_compaction::{Progress, Written};
 use farview_objstore::{BucketError, Object};
@@ -303,6 +303,6 @@ impl Worker for SimulatedWorker {
             files.push(BlockFile { rel_path: path.to_owned(), size_bytes: content.len() as u64, hash: None });
             self.0.put(&format!("{id}/{path}"), content).await?;
         }
-        Ok(Written { stats: Stats::default(), range: None, files, index_stats: IndexStats::default() })
+        Ok(Written { files, ..Written::default() })
     }
 }

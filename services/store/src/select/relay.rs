@@ -35,7 +35,8 @@ pub(super) struct Input {
 pub(super) struct Relay {
     pub(super) inputs: Vec<Input>,
     pub(super) missing: Vec<String>,
-    pub(super) coarser: Option<Notice>,
+    /// Notices for clients that know infos.
+    pub(super) infos: Vec<Notice>,
     /// Warnings that do not fail a request without partial responses.
     pub(super) remarks: Vec<String>,
     /// The series that describe roll-ups. They are the last input of the merge.
@@ -82,9 +83,10 @@ impl Relay {
         for why in std::mem::take(&mut self.missing) {
             self.answer.missing(StoreError::new(ErrorKind::Unavailable, why)).await?;
         }
-        // Thanos' query treats every warning as an error if partial responses are disabled, so only clients that know infos get this
-        // message.
-        if let Some(notice) = self.coarser.take().filter(|_| self.request.select.takes_infos) {
+        // Thanos' query treats every warning as an error if partial responses are disabled, so only clients that know infos get these
+        // messages.
+        self.infos.retain(|_| self.request.select.takes_infos);
+        for notice in std::mem::take(&mut self.infos) {
             self.answer.frame(Frame::Warning(notice)).await?;
         }
         for text in std::mem::take(&mut self.remarks) {

@@ -75,6 +75,16 @@ impl std::fmt::Debug for Spare {
 }
 
 impl Samples {
+    /// Returns the info for a function whose result depends on [`Self::may_have_two_servers`].
+    pub fn two_servers_info(func: &str) -> Option<String> {
+        matches!(func, "sum_over_time" | "count_over_time").then(|| {
+            format!(
+                "{func} counts the samples of receivers that take turns as those of one sender; if two servers write this series, \
+                 it counts twice, and they need a replica label"
+            )
+        })
+    }
+
     /// Removes all samples but keeps the allocated memory.
     pub fn clear(&mut self) {
         self.timestamps.clear();

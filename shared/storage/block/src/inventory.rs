@@ -25,11 +25,13 @@
 
 pub mod expired;
 pub mod garbage;
+mod metric_set;
 pub mod needed;
 pub mod provenance;
 pub mod state;
 
 pub use garbage::Garbage;
+pub use metric_set::MetricSet;
 pub use state::{BlockState, Holders};
 
 use crate::deletions::{self, Listed};

@@ -43,7 +43,7 @@ pub use farview_localblock::{
 };
 pub use fetcher::{Fetched, FetchedBlock, MetaFetcher, remove_others};
 pub use inventory::provenance::{Provenance, is_filtered, is_tombstone};
-pub use inventory::{BlockKind, BlockState, Holders, Inventory, Lister};
+pub use inventory::{BlockKind, BlockState, Holders, Inventory, Lister, MetricSet};
 pub use listing::{BlockObjects, JOURNALS, Listing, list};
 pub use marks::{DeletionMark, MarkFile, MarkReason, NoCompactMark, NoDownsampleMark};
 pub use mirror::{Mirror, Mirrored};

@@ -4,7 +4,7 @@ use crate::input::{BlockReader, InputChunk};
 use crate::{CompactionError, Overlap};
 use farview_block::BlockId;
 use farview_model::{Labels, Samples, TENANT_LABEL, TimeRange};
-use farview_series::{AggrChunk, ChunkData, DedupFunc, Source, combine_replicas, merge_overlaps};
+use farview_series::{AggrChunk, ChunkData, DedupFunc, Source, combine_replicas};
 use farview_tsdb::ChunkError;
 use std::sync::Arc;
 
@@ -64,8 +64,9 @@ impl Joiner {
         self.blocks.len() - 1
     }
 
-    /// Sorts the chunks of a series and combines those that overlap. Duplicate chunks are dropped.
-    pub(crate) fn join(&self, pieces: &mut Vec<InputChunk>) -> Result<(), CompactionError> {
+    /// Sorts the chunks of a series and combines those that overlap. Duplicate chunks are dropped. Returns whether the result
+    /// [may have the samples of two servers](Samples::may_have_two_servers).
+    pub(crate) fn join(&self, pieces: &mut Vec<InputChunk>) -> Result<bool, CompactionError> {
         let key = |piece: &InputChunk| (piece.mint, piece.maxt);
         if !pieces.is_sorted_by(|a, b| key(a) < key(b)) {
             pieces.sort_by_key(|piece| (key(piece), piece.input));
@@ -94,16 +95,13 @@ impl Joiner {
             return Err(self.overlap(other, pieces[at].input));
         }
         if func == DedupFunc::Chain && overlap.is_none() || pieces.iter().any(InputChunk::is_downsampled) {
-            return Ok(());
+            return Ok(false);
         }
-        let joined = self.open(pieces).and_then(|chunks| match func {
-            DedupFunc::Chain => merge_overlaps(&chunks),
-            func => combine_replicas(&chunks, func),
-        });
+        let joined = self.open(pieces).and_then(|chunks| combine_replicas(&chunks, func));
         let joined = joined.map_err(|error| self.culprit(pieces, &error.to_string()))?;
         pieces.clear();
-        pieces.extend(joined.into_iter().map(|chunk| InputChunk::new(chunk, 0)));
-        Ok(())
+        pieces.extend(joined.chunks.into_iter().map(|chunk| InputChunk::new(chunk, 0)));
+        Ok(joined.may_have_two_servers)
     }
 
     /// Converts chunks, so that a [`SeriesReader`](farview_series::SeriesReader) can tell their replicas apart. The result is sorted by time.

@@ -40,7 +40,9 @@ fn series(inputs: &mut [BlockReader], output: &mut BlockWriter, overlap: Overlap
     let (mut labels, mut pieces) = (Vec::new(), Vec::new());
     let mut queue = Queue::new(inputs);
     while queue.next(TimeRange::ALL, &mut labels, &mut pieces)? {
-        joiner.join(&mut pieces)?;
+        if joiner.join(&mut pieces)? {
+            output.note_two_servers(&labels)?;
+        }
         output.add(&labels, &pieces)?;
     }
     Ok(())

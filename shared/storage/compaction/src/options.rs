@@ -1,6 +1,6 @@
 //! Inputs, options and results of a job.
 
-use farview_block::{BlockFile, BlockMeta, IndexStats, Stats};
+use farview_block::{BlockFile, BlockMeta, IndexStats, MetricSet, Stats};
 use farview_model::TimeRange;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -49,7 +49,7 @@ impl Default for Options {
 }
 
 /// The files of a new block, without `meta.json`.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Written {
     /// Number of samples, series and chunks.
     pub stats: Stats,
@@ -59,6 +59,8 @@ pub struct Written {
     pub files: Vec<BlockFile>,
     /// Sizes of the largest series and chunk.
     pub index_stats: IndexStats,
+    /// The metrics that this job adds to [`Provenance::two_servers`](farview_block::Provenance::two_servers).
+    pub two_servers: MetricSet,
 }
 
 /// The progress of a job.

@@ -5,8 +5,8 @@ use crate::input::InputChunk;
 use crate::spool::{Spool, temporary_file};
 use crate::{CompactionError, Progress, Written};
 use bytes::Bytes;
-use farview_block::{BlockFile, BlockId, IndexStats, Stats};
-use farview_model::TimeRange;
+use farview_block::{BlockFile, BlockId, IndexStats, MetricSet, Stats};
+use farview_model::{METRIC_NAME, TimeRange};
 use farview_objstore::{Bucket, BucketError, ObjectWriter};
 use farview_tsdb::Encoding;
 use farview_tsdb::index::{ChunkMeta, IndexWriter, SeriesRef, SymbolTable, series::SERIES_ALIGN};
@@ -138,6 +138,8 @@ pub(crate) struct BlockWriter {
     range: TimeRange,
     last_series: Option<SeriesRef>,
     sizes: IndexStats,
+    /// See [`Written::two_servers`].
+    two_servers: MetricSet,
 }
 
 /// Temporary files with postings lists.
@@ -190,6 +192,7 @@ impl Unstarted {
             range: TimeRange::new(i64::MAX, i64::MIN),
             last_series: None,
             sizes: IndexStats::default(),
+            two_servers: MetricSet::default(),
         })
     }
 }
@@ -222,6 +225,18 @@ impl BlockWriter {
         Ok(())
     }
 
+    /// Records that the series with these labels may have the samples of two servers.
+    pub(crate) fn note_two_servers(&mut self, labels: &[(u32, u32)]) -> Result<(), CompactionError> {
+        let symbols = self.index.symbols();
+        for (name, value) in labels {
+            if symbols.get(*name)? == METRIC_NAME {
+                self.two_servers.extend([symbols.get(*value)?]);
+                break;
+            }
+        }
+        Ok(())
+    }
+
     fn note_series(&mut self, size: u64) {
         self.sizes.series_max_size = self.sizes.series_max_size.max(size);
     }
@@ -246,7 +261,7 @@ impl BlockWriter {
             ..Stats::default()
         };
         let range = (!self.range.is_empty()).then_some(self.range);
-        Ok(Written { stats, range, files: Vec::new(), index_stats: self.sizes })
+        Ok(Written { stats, range, files: Vec::new(), index_stats: self.sizes, two_servers: self.two_servers })
     }
 }
 

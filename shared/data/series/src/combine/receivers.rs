@@ -29,12 +29,10 @@ fn has_receiver_label(list: &List<'_>) -> bool {
 }
 
 fn have_one_sender(first: &List<'_>, second: &List<'_>) -> bool {
+    let is_of_any_receiver = has_receiver_label(first) || has_receiver_label(second);
     let Some((first, second)) = first.source.zip(second.source) else { return false };
     let [own, others] = [first, second].map(|source| source.replica.iter().filter(|label| !is_of_receiver(*label)));
-    first.resolution == 0
-        && second.resolution == 0
-        && first.replica.iter().chain(second.replica.iter()).any(is_of_receiver)
-        && own.eq(others)
+    first.resolution == 0 && second.resolution == 0 && is_of_any_receiver && own.eq(others)
 }
 
 /// The origin of the samples of two chunks.

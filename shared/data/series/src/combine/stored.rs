@@ -38,22 +38,33 @@ pub fn merge_overlaps(chunks: &[AggrChunk]) -> Result<Vec<AggrChunk>, ChunkError
     Ok(out)
 }
 
-/// Combines chunks of raw samples from several replicas. `chunks` must be sorted by start time and have a source. The result does not overlap.
+/// The result of [`combine_replicas`].
+#[derive(Debug)]
+pub struct Combined {
+    /// They do not overlap, and have no source.
+    pub chunks: Vec<AggrChunk>,
+    /// See [`Samples::may_have_two_servers`]. The chunks no longer show it.
+    pub may_have_two_servers: bool,
+}
+
+/// Combines chunks of raw samples from several replicas. `chunks` must be sorted by start time and have a source.
 ///
 /// [`DedupFunc::Fill`] selects the same samples as [`combine`](super::combine), except that samples of counters can be omitted. A series is treated as a
 /// counter if no source has a negative value or a decrease by less than half.
 ///
 /// # Errors
 /// [`ChunkError`] if a chunk cannot be decoded.
-pub fn combine_replicas(chunks: &[AggrChunk], func: DedupFunc) -> Result<Vec<AggrChunk>, ChunkError> {
-    match func {
-        DedupFunc::Fill => fill(chunks),
-        DedupFunc::Penalty => penalty(chunks),
+pub fn combine_replicas(chunks: &[AggrChunk], func: DedupFunc) -> Result<Combined, ChunkError> {
+    let lists = if func == DedupFunc::Chain { Default::default() } else { lists(chunks.iter()) };
+    let chunks = match func {
+        DedupFunc::Fill => fill(chunks, &lists),
+        DedupFunc::Penalty => penalty(chunks, &lists),
         DedupFunc::Chain => merge_overlaps(chunks),
-    }
+    }?;
+    Ok(Combined { chunks, may_have_two_servers: lists.iter().any(|list| list.may_have_two_servers) })
 }
 
-fn penalty(chunks: &[AggrChunk]) -> Result<Vec<AggrChunk>, ChunkError> {
+fn penalty(chunks: &[AggrChunk], lists: &[List<'_>]) -> Result<Vec<AggrChunk>, ChunkError> {
     let samples = |list: &List<'_>| {
         let mut lane = list.lane(i64::MAX / 4);
         lane.read_all()?;
@@ -64,9 +75,8 @@ fn penalty(chunks: &[AggrChunk]) -> Result<Vec<AggrChunk>, ChunkError> {
         }
         Ok(samples)
     };
-    let lists = lists(chunks.iter());
     let (mut out, mut all) = (Vec::with_capacity(chunks.len()), Samples::default());
-    if let [a, b] = &lists[..]
+    if let [a, b] = lists
         && let (Some(a), Some(b)) = (floats(a), floats(b))
     {
         // This is the usual case. The second replica is decoded only at the gaps of the first.
@@ -85,9 +95,8 @@ fn floats<'a>(list: &List<'a>) -> Option<Replica<'a>> {
     if is_disjoint { Replica::of_chunks(&list.chunks, TimeRange::ALL) } else { None }
 }
 
-fn fill(chunks: &[AggrChunk]) -> Result<Vec<AggrChunk>, ChunkError> {
-    let lists = lists(chunks.iter());
-    let usual = shortest_interval(&lists);
+fn fill(chunks: &[AggrChunk], lists: &[List<'_>]) -> Result<Vec<AggrChunk>, ChunkError> {
+    let usual = shortest_interval(lists);
     let mut lanes: Vec<Lane<'_>> = lists.iter().map(|list| list.lane(usual)).collect();
     let runs = choose(&mut lanes, TimeRange::ALL)?;
     let counter = may_step_back(&lanes, &runs) && is_counter(&mut lanes)?;

@@ -118,7 +118,7 @@ fn a_reset_while_no_source_has_samples_omits_none_of_a_stored_series() {
         let b = scrapes(5, &[]).into_iter().filter(|(t, _)| *t < 410).map(|(t, _)| (t, step(t)));
         let (a, b): (Vec<_>, Vec<_>) = (a.collect(), b.collect());
         let chunks = [chunk(&a, source("a", 0)), chunk(&b, source("b", 0))];
-        let stored = combine_replicas(&chunks, DedupFunc::Fill).unwrap();
+        let stored = combine_replicas(&chunks, DedupFunc::Fill).unwrap().chunks;
         let got = pairs(&read(stored, ""));
         assert!(a.iter().all(|sample| got.contains(sample)), "{got:?}");
     }
@@ -530,7 +530,7 @@ fn read_and_stored(sources: &[(&str, Vec<(i64, f64)>)]) -> [Vec<i64>; 2] {
     let mut read = Samples::default();
     combine_chunks(&order::lists(chunks.iter()), true, TimeRange::new(0, 1_000_000), &mut read).unwrap();
     let mut stored = Samples::default();
-    for chunk in combine_replicas(&chunks, DedupFunc::Fill).unwrap() {
+    for chunk in combine_replicas(&chunks, DedupFunc::Fill).unwrap().chunks {
         chunk.raw().unwrap().decode(TimeRange::ALL, &mut stored).unwrap();
     }
     [read, stored].map(|samples| pairs(&samples).into_iter().map(|(t, _)| t).collect())
@@ -614,7 +614,7 @@ fn divided_samples_of_two_senders_are_kept_after_the_compactor_has_merged_those_
         // Farview stores the label of a sender as an external one, which the compactor removes. Thanos keeps it in the series.
         let mut of_farview = senders(&[false]);
         of_farview.sort_by_key(|chunk| chunk.mint);
-        let merged = combine_replicas(&of_farview, DedupFunc::Fill).unwrap();
+        let merged = combine_replicas(&of_farview, DedupFunc::Fill).unwrap().chunks;
         let merged = merged.into_iter().map(|chunk| AggrChunk { source: source("", 0), ..chunk });
         let found = read(merged.chain(senders(&[true])).collect(), "count_over_time");
         let expected = read(senders(&[true, false]).into(), "count_over_time");
@@ -727,7 +727,7 @@ fn times_of_copies(sources: &[(&str, Vec<i64>)]) -> [Vec<i64>; 2] {
     }
     chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
     chunks.dedup_by(|a, b| a.data == b.data);
-    [combine_replicas(&chunks, DedupFunc::Fill).unwrap(), chunks].map(|chunks| {
+    [combine_replicas(&chunks, DedupFunc::Fill).unwrap().chunks, chunks].map(|chunks| {
         let mut out = Samples::default();
         SeriesReader::new("", DedupFunc::Fill).read(&chunks, TimeRange::new(0, 100_000_000), &mut out).unwrap();
         out.timestamps

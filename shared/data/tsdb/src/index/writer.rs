@@ -125,6 +125,11 @@ impl<W: Write, B: Scratch> IndexWriter<W, B> {
         Ok(writer)
     }
 
+    /// Returns the symbols of the index.
+    pub fn symbols(&self) -> &SymbolTable<B> {
+        &self.symbols
+    }
+
     /// Also writes the obsolete label indices, like Prometheus up to 3.5.
     #[must_use]
     pub fn with_label_indices(mut self) -> Self {

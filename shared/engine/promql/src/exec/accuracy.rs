@@ -17,11 +17,9 @@ impl ResolutionCheck {
     /// Adds the annotations for the samples of one series.
     pub(super) fn annotate(&self, to: &Annotations, samples: &Samples) {
         let Self { func, range, span } = self;
-        if samples.may_have_two_servers && matches!(func.as_str(), "sum_over_time" | "count_over_time") {
-            let text = format!(
-                "{func} counts the samples of receivers that take turns as those of one sender; if two servers write this series, \
-                 it counts twice, and they need a replica label"
-            );
+        if samples.may_have_two_servers
+            && let Some(text) = Samples::two_servers_info(func)
+        {
             to.info(*span, text);
         }
         let Some(coarsest) = samples.windows.iter().map(|window| window.resolution).max() else { return };

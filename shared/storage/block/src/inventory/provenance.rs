@@ -1,5 +1,6 @@
 //! Farview's extension of `meta.json`: how a block was made. Only this file knows its keys.
 
+use super::metric_set::MetricSet;
 use crate::lineage::edits;
 use crate::rollups::description::Description;
 use crate::{BlockId, BlockMeta};
@@ -43,6 +44,9 @@ pub struct Provenance {
     /// Whether receivers of Thanos have stored some of its samples.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "std::ops::Not::not")]
     pub thanos_receiver: bool,
+    /// The metrics for which a merge has united the samples of receivers that take turns. Two servers may have written these instead.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "MetricSet::is_empty")]
+    pub two_servers: MetricSet,
     /// The description of a roll-up.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
     pub rollup: Option<Description>,
@@ -129,6 +133,7 @@ impl Provenance {
             thanos_receiver: inputs.iter().any(|meta| is_of_thanos_receiver(meta)),
             ..Self::default()
         };
+        new.two_servers.extend(all.iter().flat_map(|input| input.two_servers.clone()));
         let first = all.into_iter().next().unwrap_or_default();
         match operation {
             Operation::Merge => {}
