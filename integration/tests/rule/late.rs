@@ -98,7 +98,11 @@ async fn an_alert_that_gets_an_old_start_from_a_part_of_a_backlog_is_held() {
 #[tokio::test(flavor = "multi_thread")]
 async fn results_that_may_lack_a_late_backlog_have_an_info_also_from_the_cache_and_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut all, url) = crate::receive::start_all(dir.path(), &["--no-farview.compaction"]).await;
+    let rules = dir.path().join("hourly.rules");
+    let rule = "{record: hourly, expr: 'avg_over_time(cluster:up[1h])'}";
+    std::fs::write(&rules, format!("groups: [{{name: a, rules: [{rule}]}}]")).unwrap();
+    let flags = ["--no-farview.compaction", &format!("--rule-file={}", rules.display())];
+    let (mut all, url) = crate::receive::start_all(dir.path(), &flags).await;
     let began = now();
     let push = async |metric: &str, minutes: std::ops::Range<i64>| {
         push_zeros(&url, &[(metric, "west")], minutes.map(|minute| began + minute * 60_000).collect()).await;
@@ -120,10 +124,15 @@ async fn results_that_may_lack_a_late_backlog_have_an_info_also_from_the_cache_a
     until("the info", async || has_info(&all, "cluster:up").await).await;
     assert!(!has_info(&all, "up").await);
     let object = dir.path().join("bucket/farview/journal/receive/late-backlogs.json");
-    let is_stored = async || std::fs::read_to_string(&object).is_ok_and(|text| text.contains("\"late\":[["));
-    until("the bucket has the times", is_stored).await;
+    for part in ["\"late\":[[", "\"hourly\":36"] {
+        until(part, async || std::fs::read_to_string(&object).is_ok_and(|text| text.contains(part))).await;
+    }
     all.kill().await.unwrap();
+    std::fs::write(&rules, "groups: []").unwrap();
     all.restart().unwrap();
     all.ready().await.unwrap();
     until("the info after the restart", async || has_info(&all, "cluster:up").await).await;
+    assert!(has_info(&all, "hourly").await, "the results of a removed rule keep it");
+    assert!(has_info(&all, "hourly offset -50m").await, "for as long as the range of that rule");
+    assert!(!has_info(&all, "cluster:up offset -50m").await);
 }

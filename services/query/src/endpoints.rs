@@ -51,6 +51,7 @@ struct InfoProbe {
     max_message_bytes: usize,
     /// See [`Ledger::awaited_listing`].
     list_after: Arc<AtomicI64>,
+    ledger: Arc<RwLock<Ledger>>,
 }
 
 #[async_trait::async_trait]
@@ -60,7 +61,8 @@ impl Probe for InfoProbe {
     async fn probe(&self, address: &Address, channel: Channel) -> Result<EndpointInfo, Status> {
         let channel = self.calls.measure(channel, &address.to_string());
         let list_after = self.list_after.load(Ordering::Relaxed);
-        let options = InfoOptions { max_message_bytes: Some(self.max_message_bytes), list_after };
+        let late_backlogs = self.ledger.read().unstored_backlogs(&address.to_string());
+        let options = InfoOptions { max_message_bytes: Some(self.max_message_bytes), list_after, late_backlogs };
         let mut info = EndpointInfo::request(channel, options).await?;
         // Stores of Farview announce which of them have the same data. A configured group states the same about other
         // endpoints.
@@ -214,18 +216,18 @@ impl Endpoints {
         let peer_config = PeerConfig { probe_interval, identity_timeout, ..PeerConfig::default() };
         let comparing = calls.clone();
         let list_after = Arc::new(AtomicI64::new(0));
+        let mut ledger = Ledger::new(flags.expect_for.into(), replica_labels.clone(), farview_host::now());
+        ledger.tenant_label = config.web.enforce_tenancy.then(|| config.web.tenant_label.clone());
+        let ledger = Arc::new(RwLock::new(ledger));
         let probe = InfoProbe {
             calls,
             configured: Arc::clone(&configured),
             max_message_bytes,
             list_after: Arc::clone(&list_after),
+            ledger: Arc::clone(&ledger),
         };
         let peers = PeerSet::follow(addresses, Arc::clone(&dialer), probe, peer_config, vitals);
-        let now = farview_host::now();
-        let mut ledger = Ledger::new(flags.expect_for.into(), replica_labels.clone(), now);
-        ledger.tenant_label = config.web.enforce_tenancy.then(|| config.web.tenant_label.clone());
-        ledger.observe(&names(&configured, &peers.peers()), now);
-        let ledger = Arc::new(RwLock::new(ledger));
+        ledger.write().observe(&names(&configured, &peers.peers()), farview_host::now());
         let selector = Selector::new(flags.selector.parse()?.unwrap_or_default())?;
         let unique_series = Arc::new(UniqueSeries::default());
         let limits = process.facts.limits.clone();

@@ -209,7 +209,7 @@ impl Deliveries {
         self.add_other_tenants(&mut senders);
         let results = streams.iter().flat_map(|stream| rulers::waiting_results(stream, slots, now)).take(MAX_SENDERS);
         let results = Vec::from_iter(results);
-        results.iter().for_each(|info| self.late.note_result(info.labels.metric_name()));
+        results.iter().for_each(|info| self.late.note_result(info.labels.metric_name(), None));
         *self.announced.lock() = (senders.into_values().chain(results).collect(), slots);
     }
 

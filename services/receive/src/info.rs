@@ -6,7 +6,7 @@ use farview_journal::{Journal, JournalTimeline, window_of};
 use farview_model::{Labels, TimeRange};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
 use farview_shards::Shards;
-use farview_storeapi::{EndpointInfo, StoreInfo, TsdbInfo};
+use farview_storeapi::{EndpointInfo, SenderInfo, StoreInfo, TsdbInfo};
 use std::sync::Arc;
 use tonic::{Request, Response, Status, async_trait};
 
@@ -35,8 +35,11 @@ fn first_sample(journal: &Journal) -> i64 {
 
 #[async_trait]
 impl Info for ReceiverInfo {
-    async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
+    async fn info(&self, request: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
         let Receiver { journal, rules, deliveries, .. } = &*self.receiver;
+        for entry in request.into_inner().farview_late_backlogs {
+            deliveries.late.adopt(&SenderInfo::from_proto(entry), journal.now());
+        }
         let mut shards = self.shards.info();
         // Slots that are announced without their senders would hide that one of them is silent.
         if deliveries.announced(shards.slots).is_none() {

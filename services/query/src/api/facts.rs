@@ -216,8 +216,9 @@ async fn is_balanced(endpoints: &Endpoints, route: &Route, known: &EndpointInfo)
     if known.role() == Role::Query {
         return false;
     }
-    let options = farview_storeapi::InfoOptions { max_message_bytes: Some(MAX_REPORT_BYTES), list_after: 0 };
-    let ask = |_| async { EndpointInfo::request(endpoints.dialer.open(route).await.ok()?, options).boxed().await.ok() };
+    let options = || farview_storeapi::InfoOptions { max_message_bytes: Some(MAX_REPORT_BYTES), ..Default::default() };
+    let ask =
+        |_| async { EndpointInfo::request(endpoints.dialer.open(route).await.ok()?, options()).boxed().await.ok() };
     let slots = |info: &EndpointInfo| info.shards.as_ref().map(|shards| shards.slots);
     let has_other_data = |other: &EndpointInfo| {
         let is_same_process = !known.instance_id.is_empty() && other.instance_id == known.instance_id;

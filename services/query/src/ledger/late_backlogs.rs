@@ -7,11 +7,15 @@
 //!
 //! A rule that reads `cluster:up[1h]` carries the error for another hour. Rulers announce what their rules read, so its results get the info
 //! for that much longer. The ranges of a ruler that is no endpoint are unknown, so the info about its results has no end.
+//!
+//! The invariant: the info lasts as long as the results, also if their rule is removed. A query service has no storage. It hands the names and
+//! ranges of the rules to the receivers, which store them with the times. They also get the times of a sender that returns after it was
+//! declared gone.
 
 use super::rulers::ALERTS;
 use super::{EndpointCriteria, Ledger};
 use farview_model::{Labels, METRIC_NAME, TimeRange};
-use farview_storeapi::{Notice, Role, SenderInfo, notice};
+use farview_storeapi::{EndpointInfo, Notice, Role, SenderInfo, notice};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +44,42 @@ fn total_reaches<'a>(inputs: &Inputs<'a>) -> BTreeMap<&'a str, i64> {
     found
 }
 
+/// Returns the metrics of rules among the entries of receivers, each with its [`SenderInfo::reach`].
+fn stored_results(entries: &[SenderInfo]) -> impl Iterator<Item = (&str, Option<i64>)> {
+    let late = entries.iter().filter(|info| !info.late_backlogs.is_empty());
+    late.filter_map(|info| Some((info.labels.get(METRIC_NAME)?, info.reach)))
+}
+
 impl Ledger {
+    /// Returns the entries about late backlogs that the endpoint at an address should store, if it is a receiver.
+    pub(crate) fn unstored_backlogs(&self, address: &str) -> Vec<SenderInfo> {
+        let is_receiver = |info: &EndpointInfo| info.role() == Role::Receive && info.is_journal_member();
+        let Some((_, info)) = self.present.get(address).filter(|(_, info)| is_receiver(info)) else {
+            return Vec::new();
+        };
+        let is_stored = |name: &str, times: &TimeRange| {
+            let mut stored =
+                info.senders.iter().filter(|other| other.name == name).flat_map(|other| &other.late_backlogs);
+            stored.any(|stored| stored.union(*times) == *stored)
+        };
+        let mut all = Vec::from_iter(self.returned_senders());
+        all.retain(|sender| !sender.late_backlogs.iter().all(|times| is_stored(&sender.name, times)));
+        if info.senders.iter().all(|sender| sender.late_backlogs.is_empty()) {
+            return all;
+        }
+        let stored = BTreeSet::from_iter(stored_results(&info.senders));
+        let inputs = self.records().flat_map(|record| &record.rules).flat_map(|rules| rules.inputs.keys());
+        for result in BTreeSet::from_iter(inputs.map(|(result, _)| result.as_str())) {
+            let reach = Some(self.derived_results.get(result).copied().unwrap_or(0)).filter(|reach| *reach < i64::MAX);
+            let is_recognised = reach == Some(0) && (result == ALERTS || result.contains(':'));
+            let longest = reach.map(|_| i64::MAX);
+            if !is_recognised && stored.range((result, reach)..=(result, longest)).next().is_none() {
+                all.push(SenderInfo::of_result(result, reach));
+            }
+        }
+        all
+    }
+
     /// Returns the results that rules derive from earlier results, each with the time for which it depends on them, in ms.
     pub(super) fn find_derived_results(&self) -> BTreeMap<String, i64> {
         if self.late_backlogs.is_empty() {
@@ -55,8 +94,9 @@ impl Ledger {
             }
         }
         let known = BTreeSet::from_iter(self.rule_names());
-        for result in self.result_names().filter(|name| !known.contains(name)) {
-            inputs.entry(result).or_default().push(("", i64::MAX));
+        for (result, reach) in stored_results(&self.late_backlogs) {
+            let reach = reach.or((!known.contains(result)).then_some(i64::MAX));
+            inputs.entry(result).or_default().extend(reach.map(|reach| ("", reach)));
         }
         let derived = total_reaches(&inputs).into_iter().filter(|(_, reach)| *reach > 0);
         derived.map(|(result, reach)| (result.to_owned(), reach)).collect()
@@ -91,8 +131,7 @@ impl Ledger {
 
     /// Returns the names of the rules and results that rulers and receivers announce.
     fn result_names(&self) -> impl Iterator<Item = &str> {
-        let of_receivers = self.late_backlogs.iter().filter_map(|info| info.labels.get(METRIC_NAME));
-        self.rule_names().chain(of_receivers)
+        self.rule_names().chain(stored_results(&self.late_backlogs).map(|(result, _)| result))
     }
 
     /// Reports whether a request can select results of rules. Those of unknown or removed rules have a colon in their name, or the receivers
@@ -127,7 +166,7 @@ mod tests {
     use super::*;
     use crate::ledger::{Member, Name};
     use farview_model::Matcher;
-    use farview_storeapi::{EndpointInfo, RuleInputs, RuleSet, ShardsInfo};
+    use farview_storeapi::{RuleInputs, RuleSet, ShardsInfo};
     use std::sync::Arc;
     use std::time::{Duration, SystemTime};
 

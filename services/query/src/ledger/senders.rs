@@ -45,7 +45,7 @@ pub(super) struct Sender {
     /// The last time at which its delay was not normal.
     behind_at: Option<i64>,
     /// The times for which rules have not waited, because it was declared gone and has delivered after all.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(skip)]
     returns: BTreeMap<i64, i64>,
     #[serde(skip)]
     backlog_after: Option<i64>,
@@ -168,7 +168,7 @@ impl Ledger {
         let all = self.present.values().flat_map(|(record, info)| self.unreplicated(record, &info.senders));
         let (late, current): (Vec<_>, Vec<_>) = all.partition(|info| !info.late_backlogs.is_empty());
         self.late_backlogs = late.into_iter().cloned().collect();
-        self.late_backlogs.sort_by(|a, b| (&a.name, &a.labels).cmp(&(&b.name, &b.labels)));
+        self.late_backlogs.sort_by(|a, b| (&a.name, &a.labels, a.reach).cmp(&(&b.name, &b.labels, b.reach)));
         self.late_backlogs.dedup();
         for info in current.into_iter().filter(|_| !self.expect_for.is_zero()) {
             announced.entry(&info.name).or_default().push(info);
@@ -194,7 +194,12 @@ impl Ledger {
             }
             sender.last_scrape.is_some() || sender.backlog_after.is_some() || !sender.returns.is_empty()
         });
-        self.late_backlogs.extend(self.senders.iter().filter_map(|(name, sender)| sender.late_backlogs(name)));
+        self.late_backlogs.extend(Vec::from_iter(self.returned_senders()));
+    }
+
+    /// Describes the senders with [returns](Sender::returns).
+    pub(super) fn returned_senders(&self) -> impl Iterator<Item = SenderInfo> {
+        self.senders.iter().filter_map(|(name, sender)| sender.late_backlogs(name))
     }
 
     /// Reports whether a sender was declared gone after it had delivered up to a time, in ms.
@@ -202,19 +207,13 @@ impl Ledger {
         self.declared_gone(name).is_some_and(|time| unix_millis(time) >= arrived)
     }
 
-    /// Adopts the senders of a sibling that this service has not seen, because they had been silent for hours when it started. Also
-    /// adopts their [returns](Sender::returns).
+    /// Adopts the senders of a sibling that this service has not seen, because they had been silent for hours when it started.
     pub(super) fn learn_senders(&mut self, senders: &BTreeMap<String, Sender>) {
         let is_from_receivers = self.records().any(|record| record.role() == farview_storeapi::Role::Receive);
         for (name, sender) in senders.iter().filter(|(_, sender)| is_from_receivers && sender.behind_at.is_some()) {
             if sender.last_scrape.is_some_and(|last| last < unix_millis(self.started)) {
                 self.senders.entry(name.clone()).or_insert_with(|| sender.clone());
             }
-        }
-        for (name, sender) in senders.iter().filter(|(_, sender)| is_from_receivers && !sender.returns.is_empty()) {
-            let new = || Sender { labels: sender.labels.clone(), ..Sender::default() };
-            let own = self.senders.entry(name.clone()).or_insert_with(new);
-            sender.returns.iter().for_each(|(from, until)| own.record_return(*from, *until));
         }
     }
 
@@ -289,6 +288,13 @@ mod tests {
         SystemTime::UNIX_EPOCH + Duration::from_mins(minute.unsigned_abs())
     }
 
+    fn announce(ledger: &mut Ledger, minute: i64, senders: Vec<SenderInfo>) {
+        let shards = Some(farview_storeapi::ShardsInfo::default());
+        let info = EndpointInfo { component: "receive".to_owned(), senders, shards, ..EndpointInfo::default() };
+        let members = vec![Member::up("r:1", Arc::new(info))];
+        ledger.observe(&[Name { name: "r:1".to_owned(), members, ..Name::default() }], at(minute));
+    }
+
     /// Lets a receiver announce the last scrape and the last end of a sender, or nothing. Returns whether the sender is then missing.
     fn is_missing(ledger: &mut Ledger, minute: i64, times: Option<[Option<i64>; 2]>) -> bool {
         let sender = |[last_scrape, last_end]: [Option<i64>; 2]| SenderInfo {
@@ -300,10 +306,7 @@ mod tests {
             is_steady: last_scrape.is_some(),
             ..SenderInfo::default()
         };
-        let senders = times.map(sender).into_iter().collect();
-        let info = EndpointInfo { component: "receive".to_owned(), senders, ..EndpointInfo::default() };
-        let members = vec![Member::up("r:1", Arc::new(info))];
-        ledger.observe(&[Name { name: "r:1".to_owned(), members, ..Name::default() }], at(minute));
+        announce(ledger, minute, times.map(sender).into_iter().collect());
         !ledger.late_senders(&EndpointCriteria::ALL, at(minute)).is_empty()
     }
 
@@ -394,11 +397,11 @@ mod tests {
         for (minute, last) in [(120, 105), (121, 121), (122, 122)] {
             assert!(!is_missing(&mut ledger, minute, Some([Some(last), None])));
         }
-        let mut sibling = self::ledger(130);
-        assert!(!is_missing(&mut sibling, 130, None));
-        sibling.learn(&ledger.share(true, at(130)), at(130));
-        assert!(!is_missing(&mut sibling, 131, Some([Some(131), None])));
-        for ledger in [&ledger, &sibling] {
+        let stored = ledger.unstored_backlogs("r:1");
+        let mut restarted = self::ledger(130);
+        for ledger in [&mut ledger, &mut restarted] {
+            announce(ledger, 130, stored.clone());
+            assert_eq!(ledger.unstored_backlogs("r:1"), []);
             assert_eq!([99, 100, 121, 122].map(|minute| has_info(ledger, minute)), [false, true, true, false]);
         }
     }

@@ -6,7 +6,8 @@
 //! For example, `up` has a gap from 12:00 to 12:30, and rules fill their series at 12:31. The samples of 12:10 arrive at 12:40. The results
 //! from 12:00 to 12:40 may lack them.
 //!
-//! Query services do not know the rules of a ruler that is not their endpoint. The names of its results are therefore kept here.
+//! Query services do not know the rules of a ruler that is not their endpoint. Nor do they remember a rule that was removed, or a sender
+//! that has returned after it was declared gone. All of these are therefore kept here.
 //!
 //! The members keep their findings in one object of the bucket. Each adds its own ones to it, until the object has them all.
 //!
@@ -14,7 +15,7 @@
 
 use super::targets::Target;
 use farview_journal::LATE_BACKLOGS;
-use farview_model::{Labels, METRIC_NAME, TimeRange};
+use farview_model::{Labels, TimeRange};
 use farview_objstore::{Bucket, BucketError};
 use farview_storeapi::{SenderInfo, notice};
 use parking_lot::Mutex;
@@ -27,12 +28,14 @@ const WATCHED_FOR: i64 = 7 * 24 * 3_600_000;
 const REPORTED_FOR: i64 = 3 * 3_600_000;
 /// Maximum number of senders with watched gaps.
 const MAX_SENDERS: usize = 1_000;
+/// Number of entries from which those of query services are ignored.
+const MAX_ENTRIES: usize = 10_000;
 /// Maximum number of gaps, and of late backlogs, of a sender.
 const MAX_TIMES: usize = 64;
 /// Maximum number of metric names in the entry [`RESULTS`].
 const MAX_RESULTS: usize = 5_000;
-/// The name of the entry for the results of rules. The name of each sender contains `@`.
-const RESULTS: &str = "results";
+/// The name of the entry for the results of rules.
+const RESULTS: &str = SenderInfo::RESULTS;
 /// Maximum size of the object, in bytes.
 const MAX_BYTES: u64 = 64 << 20;
 
@@ -68,6 +71,9 @@ struct Sender {
     /// In the entry [`RESULTS`], the metrics for which a ruler has waited.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     metrics: BTreeSet<String>,
+    /// In the entry [`RESULTS`], the metrics that query services have named, each with its [`SenderInfo::reach`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    reaches: BTreeMap<String, i64>,
 }
 
 impl Sender {
@@ -90,6 +96,15 @@ impl Sender {
         }
     }
 
+    /// Keeps the longest reach of a metric. Returns whether it has changed.
+    fn add_reach(&mut self, metric: String, reach: i64) -> bool {
+        let is_longer = self.reaches.get(&metric).is_none_or(|known| *known < reach);
+        if is_longer {
+            self.reaches.insert(metric, reach);
+        }
+        is_longer
+    }
+
     fn times(&self) -> impl Iterator<Item = TimeRange> {
         self.late.iter().map(|(from, until)| TimeRange::new(*from, *until))
     }
@@ -106,10 +121,13 @@ fn add(all: &mut Senders, others: Senders, now: i64) {
         own.gaps.extend(other.gaps);
         own.late.extend(other.late);
         own.metrics.extend(other.metrics);
+        for (metric, reach) in other.reaches {
+            own.add_reach(metric, reach);
+        }
     }
     all.retain(|_, sender| {
         sender.normalize(now);
-        !sender.gaps.is_empty() || !sender.late.is_empty() || !sender.metrics.is_empty()
+        !sender.gaps.is_empty() || !sender.late.is_empty() || !sender.metrics.is_empty() || !sender.reaches.is_empty()
     });
 }
 
@@ -168,23 +186,42 @@ impl LateBacklogs {
         sender.normalize(now);
     }
 
-    /// Records that a ruler waits for the data of a metric, which it may later store without a backlog.
-    pub(super) fn note_result(&self, metric: &str) {
+    /// Records a metric that rules may store without a backlog. See [`SenderInfo::reach`].
+    pub(super) fn note_result(&self, metric: &str, reach: Option<i64>) {
         let State { senders, is_stored } = &mut *self.0.lock();
-        let metrics = &mut senders.entry(RESULTS.to_owned()).or_default().metrics;
-        if metrics.len() < MAX_RESULTS && metrics.insert(metric.to_owned()) {
-            *is_stored = false;
-            if metrics.len() == MAX_RESULTS {
-                tracing::warn!(
-                    "{MAX_RESULTS} recorded metrics are known; further ones get the info about a late backlog only \
-                     if their ruler is an endpoint of the query services"
-                );
-            }
+        let results = senders.entry(RESULTS.to_owned()).or_default();
+        let count = |results: &Sender| results.metrics.len() + results.reaches.len();
+        if count(results) >= MAX_RESULTS {
+            return;
+        }
+        let is_new = match reach {
+            Some(reach) => results.add_reach(metric.to_owned(), reach),
+            None => results.metrics.insert(metric.to_owned()),
+        };
+        *is_stored &= !is_new;
+        if count(results) == MAX_RESULTS {
+            tracing::warn!(
+                "{MAX_RESULTS} recorded metrics are known; further ones get the info about a late backlog only \
+                 while an endpoint of the query services has their rule"
+            );
         }
     }
 
-    /// Returns the senders with late backlogs, for query services. If there are any, each metric of [`RESULTS`] follows as a sender with
-    /// only this name as its label.
+    /// Records an entry that a query service has sent. It has the same form as those of [`Self::announced`].
+    pub(crate) fn adopt(&self, entry: &SenderInfo, now: i64) {
+        if entry.name == RESULTS {
+            return self.note_result(entry.labels.metric_name(), entry.reach);
+        }
+        let State { senders, is_stored } = &mut *self.0.lock();
+        if senders.len() < MAX_ENTRIES || senders.contains_key(&entry.name) {
+            let late = entry.late_backlogs.iter().map(|times| (times.mint, times.maxt)).collect();
+            let new = Sender { labels: entry.labels.to_map(), late, ..Sender::default() };
+            add(senders, Senders::from([(entry.name.clone(), new)]), now);
+            *is_stored = false;
+        }
+    }
+
+    /// Returns the senders with late backlogs, for query services. If there are any, the metrics of [`RESULTS`] follow.
     pub(crate) fn announced(&self) -> Vec<SenderInfo> {
         let describe = |(name, sender): (&String, &Sender)| SenderInfo {
             name: name.clone(),
@@ -193,16 +230,12 @@ impl LateBacklogs {
             late_backlogs: sender.times().collect(),
             ..SenderInfo::default()
         };
-        let result = |metric: &String| SenderInfo {
-            name: RESULTS.to_owned(),
-            labels: Labels::from_pairs([(METRIC_NAME, metric)]),
-            late_backlogs: vec![TimeRange::ALL],
-            ..SenderInfo::default()
-        };
         let senders = &self.0.lock().senders;
         let mut all = Vec::from_iter(senders.iter().filter(|(_, sender)| !sender.late.is_empty()).map(describe));
-        let results = senders.get(RESULTS).filter(|_| !all.is_empty());
-        all.extend(results.into_iter().flat_map(|results| &results.metrics).map(result));
+        if let Some(results) = senders.get(RESULTS).filter(|_| !all.is_empty()) {
+            all.extend(results.metrics.iter().map(|metric| SenderInfo::of_result(metric, None)));
+            all.extend(results.reaches.iter().map(|(metric, reach)| SenderInfo::of_result(metric, Some(*reach))));
+        }
         all
     }
 
@@ -266,7 +299,7 @@ mod tests {
     #[test]
     fn the_names_of_results_are_announced_only_beside_a_late_backlog() {
         let backlogs = LateBacklogs::default();
-        ["job:up:sum", "targets_up"].into_iter().for_each(|metric| backlogs.note_result(metric));
+        ["job:up:sum", "targets_up"].into_iter().for_each(|metric| backlogs.note_result(metric, None));
         assert_eq!(backlogs.announced(), []);
         let found = Senders::from([("west".to_owned(), Sender { late: vec![(0, 5)], ..Sender::default() })]);
         add(&mut backlogs.0.lock().senders, found, 0);
@@ -275,5 +308,15 @@ mod tests {
             Vec::from_iter(announced.iter().map(|info| info.labels.metric_name())),
             ["", "job:up:sum", "targets_up"]
         );
+    }
+
+    #[test]
+    fn the_entries_of_a_query_service_are_announced_with_their_longest_reach() {
+        let backlogs = LateBacklogs::default();
+        let late_backlogs = vec![TimeRange::new(0, 5)];
+        let west = SenderInfo { name: "west@1".to_owned(), late_backlogs, ..SenderInfo::default() };
+        let hourly = |reach| SenderInfo::of_result("hourly", Some(reach));
+        [hourly(5), west.clone(), hourly(60), hourly(0)].iter().for_each(|entry| backlogs.adopt(entry, 0));
+        assert_eq!(backlogs.announced(), [west, hourly(60)]);
     }
 }

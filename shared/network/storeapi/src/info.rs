@@ -248,12 +248,14 @@ pub struct TsdbInfo {
 }
 
 /// The options of [`EndpointInfo::request`].
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct InfoOptions {
     /// Maximum size of the response, in bytes.
     pub max_message_bytes: Option<usize>,
     /// A store lists its bucket at once if its [`EndpointInfo::listed_until`] is before this time, in Unix ms.
     pub list_after: i64,
+    /// A receiver stores these entries about late backlogs, and announces them among its [`EndpointInfo::senders`].
+    pub late_backlogs: Vec<SenderInfo>,
 }
 
 impl TsdbInfo {
@@ -416,7 +418,8 @@ impl EndpointInfo {
         if let Some(max) = options.max_message_bytes {
             client = client.max_decoding_message_size(max);
         }
-        let request = info::InfoRequest { farview_list_after: options.list_after };
+        let farview_late_backlogs = options.late_backlogs.iter().map(SenderInfo::to_proto).collect();
+        let request = info::InfoRequest { farview_list_after: options.list_after, farview_late_backlogs };
         Ok(Self::from_proto(client.info(request).await?.into_inner()))
     }
 

@@ -1,7 +1,7 @@
 //! The progress of a sender of pushed samples, as a receiver announces it.
 
 use crate::labels::{labels_from_proto, labels_to_proto};
-use farview_model::{Labels, TimeRange};
+use farview_model::{Labels, METRIC_NAME, TimeRange};
 use farview_proto::thanos::info::FarviewSender;
 
 /// The progress of a sender, as one receiver sees it in its own series. Times are in Unix ms.
@@ -29,18 +29,30 @@ pub struct SenderInfo {
     pub other_labels: Vec<Labels>,
     /// The times of the results of rules that may lack its samples, because these came too late.
     pub late_backlogs: Vec<TimeRange>,
+    /// In an entry of [`Self::of_result`]: the time for which the metric depends on earlier results, in ms, if that is known.
+    pub reach: Option<i64>,
 }
 
 impl SenderInfo {
     /// The component of a sender in [`MissingData`](crate::MissingData).
     pub const COMPONENT: &'static str = "sender";
 
+    /// The name of the entries of [`Self::of_result`]. That of each sender contains `@`.
+    pub const RESULTS: &'static str = "results";
+
+    /// Creates the entry for a metric that rules write. Queries for it get the info about the late backlogs of all senders.
+    pub fn of_result(metric: &str, reach: Option<i64>) -> Self {
+        let labels = Labels::from_pairs([(METRIC_NAME, metric)]);
+        Self { name: Self::RESULTS.to_owned(), labels, late_backlogs: vec![TimeRange::ALL], reach, ..Self::default() }
+    }
+
     /// Returns the time from its last scrape until the next one is due, in ms. With several targets, that is less than the interval.
     pub fn time_to_next_scrape(&self) -> i64 {
         self.next_scrape.zip(self.last_scrape).map_or(self.interval, |(next, last)| next.saturating_sub(last))
     }
 
-    pub(crate) fn from_proto(sender: FarviewSender) -> Self {
+    /// Converts the protobuf message.
+    pub fn from_proto(sender: FarviewSender) -> Self {
         let late = sender.late_backlogs.as_chunks().0.iter();
         Self {
             name: sender.name,
@@ -54,6 +66,7 @@ impl SenderInfo {
             is_backlog_new: sender.is_backlog_new,
             other_labels: sender.other_labels.iter().map(labels_from_proto).collect(),
             late_backlogs: late.map(|[from, until]| TimeRange::new(*from, *until)).collect(),
+            reach: sender.reach,
         }
     }
 
@@ -70,6 +83,7 @@ impl SenderInfo {
             is_backlog_new: self.is_backlog_new,
             other_labels: self.other_labels.iter().map(labels_to_proto).collect(),
             late_backlogs: self.late_backlogs.iter().flat_map(|times| [times.mint, times.maxt]).collect(),
+            reach: self.reach,
         }
     }
 }
