@@ -712,10 +712,30 @@ mod tests {
                 let info = announced(&deliveries, &head, (last + missed) * 5_000).unwrap();
                 info.backlog_after.into_iter().chain(info.last_scrape).min() == Some(200 * 5_000)
             };
-            assert_eq!([204, 208, 240].map(is_awaited), [true, true, false], "{missed}");
-            scrape("a", 201..=240 + missed);
-            is_awaited(241);
+            assert_eq!([204, 208, 240, 260].map(is_awaited), [true, true, true, false], "{missed}");
+            scrape("a", 201..=260 + missed);
+            is_awaited(261);
             assert_eq!(late_minutes(&deliveries).len(), 1, "{missed}");
+        }
+    }
+
+    #[test]
+    fn a_gap_is_awaited_for_five_minutes_beside_a_silent_twin_but_not_after_a_predecessor() {
+        for (first_of_b, expected) in [(0, 5), (20, 1)] {
+            let head = Head::new(0);
+            let deliveries = deliveries();
+            let scrape = |replica, from: i64, until: i64| {
+                add_series(&head, [replica, "far west", "up", "node"], (from..=until).step_by(15_000), 1.0);
+            };
+            scrape("a", 0, 20 * MINUTE);
+            scrape("b", first_of_b * MINUTE, 30 * MINUTE);
+            announced(&deliveries, &head, 32 * MINUTE);
+            let waits = |minute: &i64| {
+                scrape("b", 32 * MINUTE, minute * MINUTE);
+                let info = announced(&deliveries, &head, minute * MINUTE).unwrap();
+                info.backlog_after.into_iter().chain(info.last_scrape).min() <= Some(30 * MINUTE)
+            };
+            assert_eq!((32..45).take_while(waits).count(), expected);
         }
     }
 
@@ -906,6 +926,25 @@ mod tests {
                 }
             }
             assert_eq!(first_sender(&head, 40).backlog_after, expected);
+        }
+    }
+
+    #[test]
+    fn a_queue_of_an_agent_with_one_target_in_each_job_stays_stuck() {
+        let of_two_jobs = [["node", "up", ""], ["shop", "scrape_series_added", ""]];
+        let of_one_metric = [["node", "scrape_series_added", ""], ["node", "requests", "500"]];
+        for stopped in [of_two_jobs, of_one_metric] {
+            let head = Head::new(0);
+            for job in ["node", "shop"] {
+                for [metric, code] in
+                    [["up", ""], ["scrape_series_added", ""], ["requests", "200"], ["requests", "500"]]
+                {
+                    let labels = Labels::from_pairs([(METRIC_NAME, metric), ("code", code), ("job", job)]);
+                    let last = if stopped.contains(&[job, metric, code]) { 20 } else { 40 };
+                    add_labels(&head, "a", &labels, minutes(0..=last), 1.0);
+                }
+            }
+            assert_eq!(first_sender(&head, 40).backlog_after, Some(20 * MINUTE), "{stopped:?}");
         }
     }
 

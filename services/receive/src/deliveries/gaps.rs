@@ -5,12 +5,12 @@
 //!
 //! For example, `up` has arrived until 12:00 and from 12:30 on. A second later, it has arrived until 12:01. The sender has a backlog.
 //!
-//! The invariant: a gap counts as a backlog only for [`BACKLOG_WITHIN`], or if it has shrunk within [`DROPPED_AFTER`].
+//! The invariant: a gap counts as a backlog only for [`BACKLOG_WITHIN`] or [`TWIN_WITHIN`], or if it has shrunk within [`DROPPED_AFTER`].
 
 use super::late::Missed;
 use super::scrapes::{MAX_JOBS, interval_of};
 use super::targets::Target;
-use super::times::{BACKLOG_WITHIN, DROPPED_AFTER, MIN_PAUSE};
+use super::times::{BACKLOG_WITHIN, DROPPED_AFTER, MIN_PAUSE, TWIN_WITHIN};
 use farview_model::TimeRange;
 use std::collections::BTreeMap;
 
@@ -30,6 +30,8 @@ struct Gap {
     shrunk: Option<i64>,
     /// Whether it lacks several scrapes, and another replica is silent.
     is_beside_silent_replica: bool,
+    /// The time after its end in which its samples may still arrive, in ms.
+    awaited_for: i64,
 }
 
 impl Gap {
@@ -79,7 +81,9 @@ impl Gaps {
                 target.has_silent_replica
                     && interval_of(target).is_some_and(|interval| around.maxt - around.mint > interval / 2 * 5)
             });
-            Gap { around, instance: replicas[0].instance().to_owned(), shrunk, is_beside_silent_replica }
+            let has_twin = is_beside_silent_replica && replicas.iter().any(|target| target.has_silent_twin);
+            let awaited_for = if has_twin { TWIN_WITHIN } else { BACKLOG_WITHIN };
+            Gap { around, instance: replicas[0].instance().to_owned(), shrunk, is_beside_silent_replica, awaited_for }
         };
         let of_job = |(job, replicas): (&str, Vec<&Target<'_>>)| {
             (
@@ -115,7 +119,7 @@ impl Gaps {
                 |gap: &Gap| earlier.iter().filter(|other| other.length() >= gap.length() / 4 * 3).count() >= USUAL_FROM;
             let is_awaited =
                 |gap: &Gap| gap.is_beside_silent_replica || gap.around.mint < outage.maxt && !is_usual(gap);
-            let mut recent = own.iter().filter(|gap| now - gap.around.maxt < BACKLOG_WITHIN);
+            let mut recent = own.iter().filter(|gap| now - gap.around.maxt < gap.awaited_for);
             own.first().filter(|_| recent.any(is_awaited)).map(|gap| gap.around.mint)
         };
         self.0.values().filter_map(of_job).min()

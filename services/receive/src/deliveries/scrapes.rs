@@ -2,16 +2,19 @@
 
 use super::targets::Target;
 use super::times::{BACKLOG_WITHIN, MAX_INTERVAL, MAX_SKEW, MIN_PAUSE, QUEUE_SPREAD};
-use farview_model::{Labels, METRIC_NAME, Matcher, Slots, TimeRange};
+use farview_model::{Labels, Matcher, Slots, TimeRange};
 use farview_storeapi::SenderInfo;
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Time for which a steady sender has sent `up`, in ms.
 const STEADY_AFTER: i64 = 15 * 60_000;
-/// Time after which a metric that all targets of a job lack counts as dropped by relabelling, in ms.
+/// Time after which metrics that have stopped as a whole count as dropped by relabelling, in ms.
 const RELABELLED_AFTER: i64 = 15 * 60_000;
 /// The default scrape timeout, in ms. A sample has the time at which its scrape began.
 const SCRAPE_TIMEOUT: i64 = 10_000;
+/// Maximum number of targets whose series tell a stuck queue from relabelling, both of those that are behind and of the others.
+const MAX_COMPARED: usize = 8;
 /// Maximum number of jobs of a sender whose intervals are compared.
 pub(super) const MAX_JOBS: usize = 16;
 
@@ -40,28 +43,36 @@ fn end_of_agent(going: &[Target<'_>]) -> Option<i64> {
     stopped.nth(if is_other_agent { 0 } else { 3 * running.len() }).map(|_| end)
 }
 
-/// Returns the jobs in which some of these targets of one replica still have a metric.
-fn jobs_with<'a>(metric: &str, targets: &[&Target<'a>], now: i64) -> BTreeSet<&'a str> {
-    let Some(Target { stream, .. }) = targets.first() else { return BTreeSet::new() };
-    let name = [Matcher::equal(METRIC_NAME, metric)];
-    let recent = stream.select(&name, TimeRange::new(now - MAX_INTERVAL, now), Slots::ALL);
-    let found = BTreeSet::from_iter(recent.iter().map(|series| (series.get("job"), series.get("instance"))));
-    let own = targets.iter().filter(|target| found.contains(&(Some(target.job()), Some(target.instance()))));
-    own.map(|target| target.job()).collect()
+/// Returns whether a metric has long stopped for some series of these targets of one replica, and goes on for others of the affected jobs.
+/// A queue has some series of each metric, whereas relabelling drops whole metrics.
+fn has_divided_metric(targets: &[&Target<'_>], now: i64) -> bool {
+    let end_of = |target: &Target<'_>| Some(target.behind?.range().maxt).filter(|end| now - end >= RELABELLED_AFTER);
+    let (behind, others): (Vec<&Target<'_>>, Vec<_>) = targets.iter().partition(|target| end_of(target).is_some());
+    let jobs = BTreeSet::from_iter(behind.iter().map(|target| target.job()));
+    let others = others.into_iter().filter(|target| jobs.contains(target.job()));
+    let mut stopped = BTreeSet::new();
+    let mut going = BTreeSet::new();
+    for target in behind.into_iter().take(MAX_COMPARED).chain(others.take(MAX_COMPARED)) {
+        let own = [Matcher::equal("job", target.job()), Matcher::equal("instance", target.instance())];
+        let found = target.stream.select(&own, TimeRange::ALL, Slots::ALL);
+        for series in found.iter().filter(|series| !series.has_ended()) {
+            if Some(series.range().maxt) == end_of(target) {
+                stopped.insert(series.metric_name().to_owned());
+            } else if target.last() - series.range().maxt <= MAX_INTERVAL {
+                going.insert(series.metric_name().to_owned());
+            }
+        }
+    }
+    !stopped.is_disjoint(&going)
 }
 
-/// Returns the time up to which all queues of one replica have delivered, if one of them is stuck. A queue has some series of each job,
-/// whereas relabelling drops a metric of a whole job.
+/// Returns the time up to which all queues of one replica have delivered, if one of them is stuck.
 fn end_of_queue(targets: &[&Target<'_>], now: i64) -> Option<i64> {
     let current = Vec::from_iter(targets.iter().copied().filter(|one| now - one.last() <= MAX_INTERVAL + MIN_PAUSE));
-    let mut jobs = BTreeMap::new();
-    let stopped = current.iter().filter_map(|target| Some((*target, target.behind?)));
-    let stuck = stopped.filter(|(target, behind)| {
-        let metric = behind.metric_name();
-        now - behind.range().maxt < RELABELLED_AFTER
-            || jobs.entry(metric).or_insert_with(|| jobs_with(metric, &current, now)).contains(target.job())
-    });
-    let (target, end) = stuck.map(|(target, behind)| (target, behind.range().maxt)).min_by_key(|(_, end)| *end)?;
+    let is_divided = LazyCell::new(|| has_divided_metric(&current, now));
+    let stopped = current.iter().filter_map(|target| Some((*target, target.behind?.range().maxt)));
+    let stuck = stopped.filter(|(_, end)| now - end < RELABELLED_AFTER || *is_divided);
+    let (target, end) = stuck.min_by_key(|(_, end)| *end)?;
     // The series of one scrape arrive some seconds apart.
     let interval = interval_of(target)?;
     let newest = targets.iter().map(|target| target.last()).max()?.min(now);

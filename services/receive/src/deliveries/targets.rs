@@ -39,21 +39,30 @@ pub(super) struct Target<'a> {
     pub(super) is_probe: bool,
     /// Whether another replica of its sender has stopped, and may deliver the scrapes that this one misses.
     pub(super) has_silent_replica: bool,
+    /// Whether such a replica has run beside another one. Otherwise it may only be a predecessor with another name.
+    pub(super) has_silent_twin: bool,
     /// Its series `up`, if this member has that one.
     up: Option<SeriesRef<'a>>,
     last: i64,
 }
 
-/// Sets [`Target::has_silent_replica`] for the targets of a sender.
+/// Sets [`Target::has_silent_replica`] and [`Target::has_silent_twin`] for the targets of a sender.
 pub(super) fn note_silent_replicas(all: &mut [Target<'_>]) {
-    let mut replicas: BTreeMap<&Labels, i64> = BTreeMap::new();
+    let mut replicas: BTreeMap<&Labels, TimeRange> = BTreeMap::new();
     for target in all.iter().filter(|target| !target.series.has_ended()) {
-        let last = replicas.entry(target.stream.external()).or_insert(target.last);
-        *last = target.last.max(*last);
+        let times = replicas.entry(target.stream.external()).or_insert(TimeRange::EMPTY);
+        *times = times.union(TimeRange::new(target.first(), target.last));
     }
-    let oldest = replicas.into_values().min();
+    let has_run_beside_another = |times: &&TimeRange| {
+        let common = replicas.values().map(|other| other.intersect(**times));
+        common.filter(|common| !common.is_empty() && common.maxt - common.mint > MAX_INTERVAL).count() > 1
+    };
+    let oldest = replicas.values().map(|times| times.maxt).min();
+    let oldest_twin = replicas.values().filter(has_run_beside_another).map(|times| times.maxt).min();
     for target in all {
-        target.has_silent_replica = oldest.is_some_and(|oldest| target.last - oldest > MIN_PAUSE);
+        let is_silent = |last: i64| target.last - last > MIN_PAUSE;
+        [target.has_silent_replica, target.has_silent_twin] =
+            [oldest, oldest_twin].map(|last| last.is_some_and(is_silent));
     }
 }
 
@@ -136,6 +145,7 @@ impl<'a> ScrapeSeries<'a> {
             behind: Some(oldest).filter(|oldest| !oldest.has_ended() && last(&newest) - last(oldest) > QUEUE_SPREAD),
             is_probe: probing_jobs.contains(&newest.get("job")),
             has_silent_replica: false,
+            has_silent_twin: false,
             up: Some(first).filter(|first| first.metric_name() == "up"),
             last: last_until(self.stream, newest, now),
         })
