@@ -279,6 +279,9 @@ impl BucketStore {
         for why in plan.missing {
             missing(request.partial_response, &mut answer, StoreError::new(ErrorKind::Unavailable, why))?;
         }
+        if let Some(info) = self.status.load().info_since(request.range.mint).filter(|_| request.takes_infos) {
+            answer.warnings.add(info.to_string());
+        }
         let _permit = self.acquire_permit().await?;
         let lazy_config = self.limits.lazy_config;
         let range = self.limits.with_margin(request.range);
@@ -416,7 +419,8 @@ impl Store for BucketStore {
         let coarser = self.within_limits(resolutions::coarser_times(plan.too_coarse, self.limits.lazy_config)).await?;
         let coarser = coarser.into_iter().chain(expired.coarser).reduce(either);
         let infos = coarser.map(|(range, resolution)| farview_storeapi::notice::coarser(range, resolution));
-        let infos = infos.into_iter().chain(two_servers(&plan.blocks, &request)).collect();
+        let without_meta = self.status.load().info_since(request.range.mint);
+        let infos = infos.into_iter().chain(two_servers(&plan.blocks, &request)).chain(without_meta).collect();
         self.metrics.series_blocks_queried.observe(plan.blocks.len() as f64);
         let budget = self.memory.budget.child("--store.limits.request-bytes", self.limits.bytes);
         let held = budget.reserve(BLOCK_COST * plan.blocks.len() as u64).map_err(budget_error)?;

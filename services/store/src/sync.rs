@@ -5,7 +5,7 @@
 //!
 //! If most blocks are missing from a listing, it is repeated before it is used. Blocks that have disappeared without a deletion mark and
 //! without a compacted successor have vanished: the volume may not be mounted, or the bucket was emptied by mistake. They stay announced,
-//! and responses warn that their data are missing, until they are back.
+//! and responses warn that their data are missing, until they are back. So does a known block that loses its `meta.json`.
 
 pub(crate) mod early;
 mod rollups;
@@ -22,7 +22,7 @@ use anyhow::Context;
 use arc_swap::ArcSwap;
 use farview_block::filter::{self, Excluded, ExcludedBlocks};
 use farview_block::rollups::Rollup;
-use farview_block::{BlockError, BlockId, Fetched, FetchedBlock, Holders, Inventory, MetaFetcher};
+use farview_block::{BlockError, BlockId, Fetched, FetchedBlock, Holders, Inventory, MetaFetcher, is_tombstone};
 use farview_bootstrap::{CancellationToken, Process};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, RelabelConfig, Slots, TimeRange, only_choose, relabel};
@@ -283,13 +283,20 @@ impl Syncer {
         self.fetcher.fetch().await
     }
 
-    /// Updates the set of vanished blocks. Blocks are added only if more than half of the known blocks are missing.
+    /// Updates the set of vanished blocks. Blocks are added if they have lost their `meta.json`, or if more than half of the known blocks
+    /// are missing.
     fn update_vanished(&mut self, now: &Fetched) {
         let is_empty =
             now.blocks.is_empty() && now.partial.is_empty() && now.corrupt.is_empty() && now.failed.is_empty();
-        // An empty bucket is equally suspicious if the cache on disk has blocks from an earlier process.
-        let remembered = (is_empty && self.status.load().synced == 0).then(|| self.fetcher.remembered());
+        let lacks_meta = |id: &BlockId| now.partial.get(id).is_some_and(|objects| objects.lacks_only_meta());
+        // Both are equally suspicious if the cache on disk has blocks from an earlier process.
+        let needs_cache = self.status.load().synced == 0 && (is_empty || now.partial.keys().any(lacks_meta));
+        let mut remembered = needs_cache.then(|| self.fetcher.remembered());
+        remembered.iter_mut().for_each(|blocks| blocks.retain(|id, _| is_empty || lacks_meta(id)));
         let before = remembered.as_ref().unwrap_or(&self.fetched.blocks);
+        let without_meta = before.iter().filter(|(id, block)| lacks_meta(id) && block.deletion.is_none());
+        let without_meta = without_meta.filter(|(_, block)| !is_tombstone(&block.meta));
+        self.vanished.extend(without_meta.map(|(id, block)| (*id, block.clone())));
         let suspects = before.values().filter(|_| now.blocks.len() * 2 < before.len()).chain(self.vanished.values());
         let holders = Holders::for_sources_of(suspects, now.blocks.values());
         // During a long time without a listing, a compactor can mark and delete blocks. A lost volume has none of the earlier data.
@@ -303,7 +310,7 @@ impl Syncer {
         self.vanished.retain(|id, block| {
             let is_replaced = holders.have_all(&block.meta, |_| true);
             let is_in_bucket = now.blocks.contains_key(id)
-                || now.partial.contains_key(id)
+                || now.partial.contains_key(id) && !lacks_meta(id)
                 || now.corrupt.contains_key(id)
                 || now.failed.contains_key(id);
             !is_in_bucket && !is_replaced
@@ -408,8 +415,12 @@ impl Syncer {
         let failed = fetched.failed.iter().filter(|(id, _)| !served.contains_key(id));
         let failed = failed.chain(rollup_metas.failed.iter().filter(|(id, _)| inventory.block(**id).is_none()));
         let failed = failed.map(|(id, why)| (*id, not_served(id, &format!(" yet: cannot read its meta.json: {why}"))));
+        let partial = fetched.partial.iter().chain(&rollup_metas.partial);
+        let without_meta =
+            partial.filter(|(id, objects)| objects.may_have_lost_meta(now) || self.vanished.contains_key(id));
         let status = Status {
             unreadable: corrupt.chain(failed).collect(),
+            without_meta: without_meta.map(|(id, _)| *id).collect(),
             fetched: Arc::clone(fetched),
             streams,
             other_times,

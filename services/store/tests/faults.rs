@@ -422,6 +422,48 @@ async fn vanished_blocks_are_reported_until_they_are_back() {
 }
 
 #[tokio::test]
+async fn a_block_that_loses_its_meta_json_is_reported() {
+    let root = tempfile::tempdir().unwrap();
+    let id = bucket(root.path(), 5)[1];
+    let config = directory(&root.path().join("bucket"));
+    let flags = ["--sync-block-duration=100ms"];
+    let stage = Stage::start(&config, &flags).await;
+    let truth = content(stage.select(&everything()).await.unwrap().series);
+    let folder = root.path().join(format!("bucket/{id}"));
+    let saved = root.path().join("meta.json");
+    let warnings = async |stage: &Stage| stage.select(&everything()).await.unwrap().warnings.concat();
+    std::fs::rename(folder.join("meta.json"), &saved).unwrap();
+    until("the response has a warning", async || warnings(&stage).await.contains("1 blocks have vanished")).await;
+    let stage = Stage::start_unready(&config, &flags, stage.into_data().await).await;
+    until("the store is ready", async || stage.is_ready()).await;
+    assert!(warnings(&stage).await.contains("1 blocks have vanished"), "its folder has the block");
+
+    // A store that has never seen the block cannot tell it from an upload, which may still be running.
+    let mut new = Stage::start(&config, &flags).await;
+    let files = std::fs::read_dir(&folder).unwrap().chain(std::fs::read_dir(folder.join("chunks")).unwrap());
+    for file in files {
+        std::fs::File::open(file.unwrap().path()).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    }
+    let text = farview_storeapi::notice::no_meta(id);
+    until("the store names the block", async || new.info().await.notices.contains(&text.text)).await;
+    let strict = SelectRequest { partial_response: PartialResponse::Abort, ..everything() };
+    assert_eq!(new.select(&strict).await.unwrap().warnings, [""; 0], "Thanos would fail the query");
+    new.take_infos();
+    assert_eq!(new.select(&strict).await.unwrap().warnings, [text.to_string()]);
+    let names = new.label_names(&LabelsRequest::names(TimeRange::ALL, Vec::new())).await;
+    assert_eq!(Vec::from_iter(names.warnings.iter()), [&text.to_string()]);
+
+    std::fs::rename(&saved, folder.join("meta.json")).unwrap();
+    for stage in [stage, new] {
+        until("the response is complete again", async || {
+            let answer = stage.select(&everything()).await.unwrap();
+            answer.warnings.is_empty() && content(answer.series) == truth
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
 async fn deleted_blocks_with_a_deletion_mark_are_not_reported() {
     let root = tempfile::tempdir().unwrap();
     let ids = bucket(root.path(), 5);

@@ -13,6 +13,9 @@ pub const JOURNALS: &str = "farview/journal";
 /// The object in the folder of a block that says that one of its checksums is wrong.
 pub(crate) const DAMAGE_MARK: &str = "farview-damage-mark.json";
 
+/// Time after the index by which an upload has written `meta.json`, in ms.
+const META_WITHIN: i64 = 60_000;
+
 /// The objects of one block.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BlockObjects {
@@ -38,6 +41,16 @@ impl BlockObjects {
     /// Returns the size of the files in bytes, without metadata and marks.
     pub fn size(&self) -> u64 {
         self.files.values().sum()
+    }
+
+    /// Returns whether it has an index, but neither `meta.json` nor a deletion mark. Uploads write `meta.json` right after the index.
+    pub fn lacks_only_meta(&self) -> bool {
+        self.meta.is_none() && self.deletion_mark.is_none() && self.files.contains_key("index")
+    }
+
+    /// Returns whether it [lacks only `meta.json`](Self::lacks_only_meta) for longer than a running upload does. `now` is in ms.
+    pub fn may_have_lost_meta(&self, now: i64) -> bool {
+        self.lacks_only_meta() && now - self.modified > META_WITHIN
     }
 }
 
