@@ -265,6 +265,7 @@ async fn keep_the_volume_of_a_receiver() {
 async fn export_downsampled_history() {
     // One series begins and ends between two steps. The other one is reset there.
     let brief = r#"printf 'up{job="reset"} %s %s\n' 1000 1767261660 1 1767261690 2 1767261720 >reset.om
+        printf 'up{job="odd\t\\"\\\\\\n"} 1 1767261660\n' | tee odd.om >>reset.om
         seq 1767261660 30 1767261720 | sed 's/^/up{job="brief"} 7 /' | cat - reset.om history.om >all.om
         farview tools import --from-openmetrics=all.om --label='cluster="east"' --objstore.config-file=bucket.yml"#;
     let mut terminal = Terminal::after(&[FILES, brief]).await;
@@ -273,6 +274,7 @@ async fn export_downsampled_history() {
     terminal.follow("moving.md", "Downsampled history").await;
     terminal.run("grep brief up.om\n# 7 1767261900").await;
     terminal.run("grep reset up.om\n# 1000 1767261900").await;
+    terminal.run(r#"grep -cF "$(grep -o 'job=.*}' odd.om)" up.om | grep -x 1"#).await;
 }
 
 #[tokio::test]
