@@ -474,3 +474,24 @@ fn a_restore_offers_earlier_states_only_if_there_are_some() {
     let said = world.found(&["restore", &backup]);
     assert!(said.contains("this restore uses the backup's state of") && !said.contains("--state"), "{said}");
 }
+
+#[test]
+fn a_block_that_loses_its_meta_json_is_named_and_stays_in_the_backup() {
+    let world = World::new();
+    let id = world.upload().remove(0);
+    let backup = world.path("backup");
+    let backup = format!("--objstore-backup.config={{type: FILESYSTEM, config: {{directory: {}}}}}", backup.display());
+    world.found(&["backup", &backup]);
+    let meta = world.meta(&id);
+    std::fs::remove_file(world.path(&format!("bucket/{id}/meta.json"))).unwrap();
+    for file in ["index", "chunks/000001"] {
+        let file = std::fs::File::open(world.path(&format!("bucket/{id}/{file}"))).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH).unwrap();
+    }
+    for args in [&["verify"][..], &["backup", &backup], &["backup", &backup, "--delete", "--keep=0s"]] {
+        let (code, out, _) = world.run(args);
+        assert!(code == 1 && out.contains(&id), "{args:?}: {out}");
+    }
+    world.found(&["restore", &backup]);
+    assert_eq!(world.meta(&id), meta);
+}

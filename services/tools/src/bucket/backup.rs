@@ -160,6 +160,14 @@ impl Tool for Backup {
             }
         }
         let Copied { mut blocks, mut problems } = copied;
+        // The copy in the backup shows that such a block is no unfinished upload.
+        for (id, objects) in source.blocks.partial.iter().chain(&source.rollups.partial) {
+            if objects.deletion_mark.is_none() && before.block(*id).is_some() {
+                problems.push(format!(
+                    "{id}: its meta.json is missing in the bucket; run 'farview tools bucket restore --id={id}'"
+                ));
+            }
+        }
         let are_blocks_complete = problems.is_empty();
         if let Some(last) = states.times.last().filter(|_| !are_blocks_complete) {
             // The earlier blocks may have the only readable copy of the samples that are left out.
@@ -182,9 +190,13 @@ impl Tool for Backup {
             problems
                 .push(format!("receivers upload blocks to {}, but their journal is not there; {flag}", bucket.name()));
         }
-        let time = states.add(State::new(backup.now(), blocks, &requests)).await?;
+        let mut state = State::new(backup.now(), blocks, &requests);
+        for (copy, folder) in journals.iter().zip([String::new(), format!("{}/", Buckets::OTHER_JOURNALS)]) {
+            state.journal_ends.extend(copy.ends.iter().map(|key| format!("{folder}{key}")));
+        }
+        let time = states.add(state).await?;
         writeln!(out, "state: {}", rfc3339(time))?;
-        if are_blocks_complete {
+        if are_blocks_complete && journals.iter().all(|copy| copy.problems.is_empty()) {
             for copy in &journals {
                 copy.delete_obsolete().await?;
             }
@@ -359,15 +371,24 @@ async fn delete_old(
 
 #[cfg(test)]
 mod tests {
-    use super::super::Restore;
+    use super::super::{Restore, Verify};
     use super::*;
     use farview_block::JOURNALS;
 
+    /// Returns a valid object of a log that contains `text`.
+    fn segment(text: &str) -> Vec<u8> {
+        [b"FVJ1", &crc_fast::crc32_iscsi(text.as_bytes()).to_le_bytes(), text.as_bytes()].concat()
+    }
+
     /// Returns a bucket with a journal. Each object contains `text`.
-    async fn journal(dir: &tempfile::TempDir, keys: &[&str], text: &'static str) -> Bucket {
+    async fn journal(dir: &tempfile::TempDir, entries: &[(u64, &str)], segments: &[&str], text: &str) -> Bucket {
         let bucket = BucketConfig::folder(dir.path()).open(metrics()).unwrap();
-        for key in keys {
-            bucket.put(&format!("{JOURNALS}/j/{key}"), text.into()).await.unwrap();
+        for (number, event) in entries {
+            let json = format!(r#"{{"version":1,"id":"{text}","time":5,{event}}}"#);
+            bucket.put(&format!("{JOURNALS}/j/catalog/{number:010}"), json.into()).await.unwrap();
+        }
+        for key in segments {
+            bucket.put(&format!("{JOURNALS}/j/{key}"), segment(text).into()).await.unwrap();
         }
         bucket
     }
@@ -385,8 +406,9 @@ mod tests {
     async fn journals_without_a_common_entry_are_not_mixed() {
         let [new, old] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let shared = "logs/0000000001/0000000001";
-        let from = journal(&new, &["catalog/0000000009", shared], "new").await;
-        let to = journal(&old, &["catalog/0000000002", shared, "logs/0000000002/0000000001"], "old").await;
+        let close = |from: u64| format!(r#""close":{{"cut":1,"late":false,"from":{from},"newest_window":0}}"#);
+        let from = journal(&new, &[(9, &close(9))], &[shared], "new").await;
+        let to = journal(&old, &[(2, &close(2))], &[shared, "logs/0000000002/0000000001"], "old").await;
         let (is_done, said) = run::<Restore>(&old, &new).await;
         assert!(!is_done && said.contains("already has another"), "{said}");
 
@@ -398,6 +420,47 @@ mod tests {
         from.delete(&broken).await.unwrap();
         assert!(run::<Backup>(&new, &old).await.0);
         assert_eq!(to.list(JOURNALS).await.unwrap().len(), 2);
-        assert_eq!(to.get(&format!("{JOURNALS}/j/{shared}"), 10).await.unwrap(), "new");
+        assert_eq!(to.get(&format!("{JOURNALS}/j/{shared}"), 20).await.unwrap(), segment("new"));
+    }
+
+    #[tokio::test]
+    async fn each_lost_or_damaged_object_of_a_journal_is_named() {
+        let log = r#""log":{"cut":2,"window":0,"member":"a"}"#;
+        let entries = [(1, r#""journal":{}"#), (2, log), (3, log)];
+        let segments = ["logs/0000000002/0000000001", "logs/0000000002/0000000002", "logs/0000000003/0000000001"];
+        for key in segments.into_iter().chain(["catalog/0000000002", "catalog/0000000003"]) {
+            let [live, saved, empty] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+            let bucket = journal(&live, &entries, &segments, "a").await;
+            let backup = journal(&saved, &[], &[], "").await;
+            assert!(run::<Backup>(&live, &saved).await.0);
+            assert!(run::<Verify>(&saved, &empty).await.0);
+            let path = format!("{JOURNALS}/j/{key}");
+            let is_named = |(is_done, said): (bool, String)| !is_done && said.contains(key);
+
+            backup.put(&path, "".into()).await.unwrap();
+            assert!(is_named(run::<Verify>(&saved, &empty).await), "{key}");
+            backup.delete(&path).await.unwrap();
+            assert!(is_named(run::<Verify>(&saved, &empty).await), "{key}");
+            assert!(is_named(run::<Restore>(&empty, &saved).await), "{key}");
+
+            assert!(run::<Backup>(&live, &saved).await.0, "{key}");
+            bucket.delete(&path).await.unwrap();
+            assert!(!run::<Backup>(&live, &saved).await.0, "{key}");
+            assert!(backup.size(&path).await.is_ok(), "{key}");
+        }
+    }
+
+    #[tokio::test]
+    async fn segments_whose_samples_are_in_blocks_leave_the_backup() {
+        let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let entries = [(1, r#""journal":{}"#), (2, r#""log":{"cut":2,"window":0,"member":"a"}"#)];
+        let segments = ["logs/0000000002/0000000001", "logs/0000000002/0000000002"];
+        journal(&live, &entries, &segments, "a").await;
+        assert!(run::<Backup>(&live, &saved).await.0);
+        let bucket = journal(&live, &[(3, r#""done":{"cut":2,"samples":1}"#)], &[], "a").await;
+        let deleted = format!("{JOURNALS}/j/{}", segments[0]);
+        bucket.delete(&deleted).await.unwrap();
+        assert!(run::<Backup>(&live, &saved).await.0);
+        assert!(run::<Verify>(&saved, &live).await.0 && !saved.path().join(deleted).exists());
     }
 }

@@ -123,6 +123,7 @@ impl Tool for Restore {
         }
         if has_journals {
             problems.extend(finish_journals(&journals, out).await?);
+            problems.extend(states.lost_journal_ends().await?);
             let text =
                 "the backup has journals of another bucket; set --farview.journal-objstore.config as for the receivers";
             problems.extend((has_other_journals && !self.buckets.has_journal_bucket()).then(|| text.to_owned()));

@@ -1,5 +1,7 @@
-//! `verify`: checks the blocks of a bucket for faults, and optionally repairs them.
+//! `verify`: checks the blocks and journals of a bucket for faults, and optionally repairs the blocks.
 
+use super::backup::states::States;
+use super::backup::{Buckets, journals};
 use super::{BucketFlags, create, time};
 use anyhow::Context;
 use clap::{Args, ValueEnum};
@@ -106,12 +108,9 @@ impl Tool for Verify {
             writeln!(out, "{id}: no such block")?;
             found += 1;
         }
-        for (id, _) in inventory
-            .blocks
-            .partial
-            .iter()
-            .filter(|(_, objects)| self.ids.is_empty() && objects.deletion_mark.is_none())
-        {
+        let partial = inventory.blocks.partial.iter().chain(&inventory.rollups.partial);
+        for (id, objects) in partial.filter(|(_, objects)| self.ids.is_empty() && objects.deletion_mark.is_none()) {
+            found += usize::from(objects.may_have_lost_meta(bucket.now()));
             writeln!(
                 out,
                 "{id}: has no meta.json, and a compactor deletes it two days after its last write; restore it unless it is an unfinished upload"
@@ -149,9 +148,21 @@ impl Tool for Verify {
                 series.filter(|entry| !faults.contains_key(&entry.id)).filter_map(|entry| entry.block.as_ref());
             found += check_overlaps(&Vec::from_iter(blocks), out)?;
         }
+        if self.ids.is_empty() && self.issues.contains(&Issue::Index) {
+            found += check_journals(&bucket, out).await?;
+        }
         writeln!(out, "{} checked, {} found", counted(checked, "block"), counted(found, "fault"))?;
         Ok(found == 0)
     }
+}
+
+/// Reports the missing and damaged objects in the journals of a bucket or a backup. Returns their number.
+async fn check_journals(bucket: &Bucket, out: &mut dyn Write) -> anyhow::Result<usize> {
+    let mut faults = journals::find_faults(bucket).await?;
+    faults.extend(journals::find_faults(&bucket.within(Buckets::OTHER_JOURNALS)).await?);
+    faults.extend(States::list(bucket).await?.lost_journal_ends().await?);
+    faults.iter().try_for_each(|fault| writeln!(out, "{fault}"))?;
+    Ok(faults.len())
 }
 
 /// Returns whether a block has the same sources as its replacement. Other replaced blocks are the inputs of a compaction.

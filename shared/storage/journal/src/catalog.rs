@@ -204,6 +204,16 @@ impl Catalog {
         Arc::clone(&self.id)
     }
 
+    /// Reads the catalog without changing it. Returns the numbers of the logs whose samples are not in blocks yet.
+    ///
+    /// # Errors
+    /// [`JournalError`] if the bucket fails, or an entry is missing or damaged.
+    pub async fn unflushed_logs(&self) -> Result<Vec<u64>> {
+        self.load().await?;
+        let state = self.state();
+        Ok(state.cuts.values().filter(|cut| cut.done.is_none()).flat_map(|cut| cut.logs.keys().copied()).collect())
+    }
+
     pub(crate) fn state(&self) -> Arc<State> {
         Arc::clone(&self.state.lock())
     }

@@ -86,9 +86,9 @@ pub(crate) fn decode_snapshot(object: &[u8]) -> Result<Export, &'static str> {
     Ok(Export { next: next.ok_or(INCOMPLETE)?, records: records(rest)?.into() })
 }
 
-/// Returns whether an object of a journal is a segment or a snapshot with a wrong checksum.
+/// Returns whether an object of a log has a wrong checksum, or none.
 pub fn is_damaged(object: &[u8]) -> bool {
-    object.starts_with(MAGIC) && checked(object).is_err()
+    checked(object).is_err()
 }
 
 /// Returns the bytes after the checksum.

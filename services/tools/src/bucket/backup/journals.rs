@@ -2,19 +2,26 @@
 //!
 //! The catalog of a journal is listed first, then its logs, and the blocks last. So each log of the copied catalog has at least the segments
 //! that it had then, and each cut that is done has its blocks. Snapshots are left out, because they may be newer than the logs.
+//!
+//! The objects of a log have no gaps until its samples are in blocks, so a gap is a lost segment. Only an earlier copy shows that the last one is
+//! lost: the backup for the bucket, and the state for the backup.
 
 use anyhow::Context;
 use farview_block::JOURNALS;
 use farview_bootstrap::progress;
+use farview_journal::{BucketStorage, Catalog, JournalError};
 use farview_objstore::Bucket;
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Maximum size of an object of a journal, in bytes.
 const MAX_OBJECT_BYTES: u64 = 512 << 20;
 const CONCURRENT_OBJECTS: usize = 8;
 /// Maximum number of listings of the journals, if their members delete segments during the copy.
 const MAX_LISTINGS: usize = 3;
+/// Maximum number of lost segments that are named for one log.
+const MAX_GAPS: usize = 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::bucket) enum Direction {
@@ -27,6 +34,81 @@ pub(in crate::bucket) enum Direction {
 struct Journal {
     catalog: BTreeSet<String>,
     logs: BTreeSet<String>,
+    /// The folders of the logs whose samples are not in blocks yet, each with a slash at its end.
+    unflushed: Vec<String>,
+    /// The reason why members cannot read the catalog.
+    damage: Option<String>,
+}
+
+impl Journal {
+    /// Returns the keys of the objects in the folder of a log.
+    fn objects<'a>(&'a self, log: &'a str) -> impl Iterator<Item = &'a String> {
+        self.logs.range(log.to_owned()..).take_while(move |key| key.starts_with(log))
+    }
+
+    /// Returns the keys that the unflushed logs lack before their last object, or before the last one of an `earlier` copy.
+    fn gaps(&self, earlier: &Self) -> Vec<String> {
+        let mut gaps = Vec::new();
+        for log in &self.unflushed {
+            let numbers = self.objects(log).chain(earlier.objects(log));
+            let last = numbers.filter_map(|key| key[log.len()..].parse::<u64>().ok()).max().unwrap_or(0);
+            let expected = (1..=last).map(|number| format!("{log}{number:010}"));
+            gaps.extend(expected.filter(|key| !self.logs.contains(key)).take(MAX_GAPS));
+        }
+        gaps
+    }
+
+    /// Describes the objects that it has lost in `bucket`.
+    fn losses(&self, bucket: &Bucket, earlier: &Self) -> Vec<String> {
+        self.gaps(earlier).iter().map(|key| missing(bucket, key)).chain(self.damage.clone()).collect()
+    }
+
+    /// Returns the keys whose loss would leave no gap.
+    fn last_objects(&self) -> impl Iterator<Item = &String> {
+        self.unflushed.iter().filter_map(|log| self.objects(log).last()).chain(self.catalog.last())
+    }
+}
+
+fn missing(bucket: &Bucket, key: &str) -> String {
+    format!("{key}: it is missing in {}, so samples of the journal cannot be read there", bucket.name())
+}
+
+fn damaged(key: &str) -> String {
+    format!("{key}: its checksum is wrong, so its samples cannot be read")
+}
+
+async fn exists(bucket: &Bucket, key: &str) -> anyhow::Result<bool> {
+    match bucket.size(key).await {
+        Err(error) if error.is_not_found() => Ok(false),
+        size => Ok(size.map(|_| true)?),
+    }
+}
+
+/// Describes those of the last objects of a state's journals that a backup has lost.
+pub(in crate::bucket) async fn lost_ends(backup: &Bucket, keys: &[String]) -> anyhow::Result<Vec<String>> {
+    let mut lost = Vec::new();
+    for key in keys {
+        if !exists(backup, key).await? {
+            lost.push(missing(backup, key));
+        }
+    }
+    Ok(lost)
+}
+
+/// Reads the segments of a bucket whose samples are not in blocks yet. Describes those that are missing or damaged.
+pub(in crate::bucket) async fn find_faults(bucket: &Bucket) -> anyhow::Result<Vec<String>> {
+    let mut faults = Vec::new();
+    for journal in journals(bucket).await?.values() {
+        faults.extend(journal.losses(bucket, &Journal::default()));
+        let keys = Vec::from_iter(journal.unflushed.iter().flat_map(|log| journal.objects(log)).cloned());
+        let check = |key: String| async move {
+            let content = read(bucket, &key).await?;
+            anyhow::Ok(content.filter(|content| farview_journal::is_damaged(content)).map(|_| damaged(&key)))
+        };
+        let found: Vec<_> = stream::iter(keys).map(check).buffered(CONCURRENT_OBJECTS).try_collect().await?;
+        faults.extend(found.into_iter().flatten());
+    }
+    Ok(faults)
 }
 
 /// Returns the journals by their folders. Logs that the catalog does not have yet are left out.
@@ -43,16 +125,35 @@ async fn journals(bucket: &Bucket) -> anyhow::Result<BTreeMap<String, Journal>> 
         let keys = bucket.list(&logs).await?.into_iter().map(|object| object.key);
         // All numbers have ten digits.
         journal.logs = keys.filter(|key| key.rsplit('/').nth(1) <= last).collect();
+        // No member has deleted a segment of a log that is still unflushed after the listing.
+        let name = folder.strip_prefix(JOURNALS).unwrap_or_default().trim_start_matches('/');
+        match Catalog::new(Arc::new(BucketStorage::new(bucket, name))).unflushed_logs().await {
+            Ok(numbers) => journal.unflushed = numbers.iter().map(|log| format!("{logs}/{log:010}/")).collect(),
+            Err(error @ JournalError::Damaged { .. }) => {
+                journal.damage = Some(format!("{folder} in {}: {error}", bucket.name()));
+            }
+            Err(error) => return Err(error.into()),
+        }
+        // A listing of a folder can miss a new segment, and show the next one.
+        for key in journal.gaps(&Journal::default()) {
+            if exists(bucket, &key).await? {
+                journal.logs.insert(key);
+            }
+        }
     }
     Ok(all)
 }
 
-/// Copies an object. Returns whether it is damaged, or `None` if it no longer exists.
+async fn read(bucket: &Bucket, key: &str) -> anyhow::Result<Option<bytes::Bytes>> {
+    match bucket.get(key, MAX_OBJECT_BYTES).await {
+        Err(error) if error.is_not_found() => Ok(None),
+        content => Ok(Some(content?)),
+    }
+}
+
+/// Copies an object. Returns whether it is no valid segment, or `None` if it no longer exists.
 async fn copy_object(from: &Bucket, to: &Bucket, key: &str) -> anyhow::Result<Option<bool>> {
-    let content = match from.get(key, MAX_OBJECT_BYTES).await {
-        Err(error) if error.is_not_found() => return Ok(None),
-        content => content?,
-    };
+    let Some(content) = read(from, key).await? else { return Ok(None) };
     to.put(key, content.clone()).await?;
     Ok(Some(farview_journal::is_damaged(&content)))
 }
@@ -79,6 +180,8 @@ pub(in crate::bucket) struct JournalCopy {
     pub(in crate::bucket) notes: Vec<String>,
     /// Messages about journals that cannot be copied.
     pub(in crate::bucket) problems: Vec<String>,
+    /// The keys of the last entry and the last segments of each journal that is copied.
+    pub(in crate::bucket) ends: Vec<String>,
     segments: Vec<String>,
     entries: Vec<String>,
     obsolete: Vec<String>,
@@ -100,7 +203,7 @@ impl JournalCopy {
             // Without one of its segments, the listed catalog is out of date.
             if !copied.contains(&None) {
                 for (key, _) in copy.segments.iter().zip(copied).filter(|(_, is_damaged)| *is_damaged == Some(true)) {
-                    copy.problems.push(format!("{key}: its checksum is wrong, so its samples cannot be read"));
+                    copy.problems.push(damaged(key));
                 }
                 complete = Some(copy);
                 break;
@@ -118,6 +221,7 @@ impl JournalCopy {
             names: sources.keys().filter_map(|folder| folder.rsplit('/').next()).map(str::to_owned).collect(),
             notes: Vec::new(),
             problems: Vec::new(),
+            ends: Vec::new(),
             segments: Vec::new(),
             entries: Vec::new(),
             obsolete: Vec::new(),
@@ -138,6 +242,9 @@ impl JournalCopy {
                     copy.segments.extend(source.logs.iter().filter(is_new).cloned());
                     copy.entries.extend(source.catalog.difference(&target.catalog).cloned());
                     copy.replaced.push(format!("{folder}/{}", farview_journal::LATE_BACKLOGS));
+                    copy.ends.extend(source.last_objects().cloned());
+                    let earlier = if relation == Relation::Continues { &target } else { &Journal::default() };
+                    copy.problems.extend(source.losses(from, earlier));
                     let surplus =
                         target.logs.difference(&source.logs).chain(target.catalog.difference(&source.catalog));
                     copy.obsolete.extend(surplus.filter(|_| direction == Direction::Backup).cloned());
@@ -179,7 +286,8 @@ impl JournalCopy {
         Ok(self.segments.len() + self.entries.len())
     }
 
-    /// Deletes the objects of a backup that the members have deleted. Their samples must be in blocks of the backup.
+    /// Deletes the objects of a backup that the members have deleted. Their samples must be in blocks of the backup, and there
+    /// must be no [problems](Self::problems).
     pub(in crate::bucket) async fn delete_obsolete(&self) -> anyhow::Result<()> {
         for key in &self.obsolete {
             self.to.delete(key).await?;

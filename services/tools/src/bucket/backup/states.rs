@@ -24,6 +24,9 @@ pub(in crate::bucket) struct State {
     pub(in crate::bucket) blocks: BTreeSet<BlockId>,
     /// The open requests to delete series, as they are stored in a bucket.
     deletions: Vec<String>,
+    /// The keys of the last objects of the journals in the backup. They hold only until the next state.
+    #[serde(default)]
+    pub(in crate::bucket) journal_ends: Vec<String>,
 }
 
 /// The states of a backup, the oldest first. They are read only when they are needed.
@@ -40,7 +43,7 @@ impl State {
     pub(in crate::bucket) fn new(time: i64, blocks: BTreeSet<BlockId>, deletions: &[Request]) -> Self {
         let deletions =
             deletions.iter().map(|request| String::from_utf8_lossy(&request.to_json()).into_owned()).collect();
-        Self { version: 1, time, blocks, deletions }
+        Self { version: 1, time, blocks, deletions, journal_ends: Vec::new() }
     }
 
     /// Returns the state of a backup that has none, because an older version has written it or its first run was interrupted.
@@ -71,6 +74,15 @@ impl States {
         state.with_context(|| {
             format!("{key} in the backup is damaged or of a later version; remove it, or update Farview")
         })
+    }
+
+    /// Describes the last objects of the journals that the backup has lost since its newest state.
+    pub(in crate::bucket) async fn lost_journal_ends(&self) -> anyhow::Result<Vec<String>> {
+        let Some(last) = self.times.last() else { return Ok(Vec::new()) };
+        match self.read(*last).await {
+            Ok(state) => super::journals::lost_ends(&self.backup, &state.journal_ends).await,
+            Err(error) => Ok(vec![error.to_string()]),
+        }
     }
 
     /// Returns the blocks of the states at these times.
