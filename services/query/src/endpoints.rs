@@ -216,7 +216,9 @@ impl Endpoints {
         let peer_config = PeerConfig { probe_interval, identity_timeout, ..PeerConfig::default() };
         let comparing = calls.clone();
         let list_after = Arc::new(AtomicI64::new(0));
-        let mut ledger = Ledger::new(flags.expect_for.into(), replica_labels.clone(), farview_host::now());
+        // Names that the ledger sees later than this count as just added, and are not reported before their first answer.
+        let started = farview_host::now();
+        let mut ledger = Ledger::new(flags.expect_for.into(), replica_labels.clone(), started);
         ledger.tenant_label = config.web.enforce_tenancy.then(|| config.web.tenant_label.clone());
         let ledger = Arc::new(RwLock::new(ledger));
         let probe = InfoProbe {
@@ -227,7 +229,7 @@ impl Endpoints {
             ledger: Arc::clone(&ledger),
         };
         let peers = PeerSet::follow(addresses, Arc::clone(&dialer), probe, peer_config, vitals);
-        ledger.write().observe(&names(&configured, &peers.peers()), farview_host::now());
+        ledger.write().observe(&names(&configured, &peers.peers()), started);
         let selector = Selector::new(flags.selector.parse()?.unwrap_or_default())?;
         let unique_series = Arc::new(UniqueSeries::default());
         let limits = process.facts.limits.clone();

@@ -254,3 +254,12 @@ async fn a_ruler_is_left_out_only_for_metrics_that_it_has_confirmed_not_to_have(
         );
     }
 }
+
+#[tokio::test]
+async fn an_endpoint_is_missing_from_the_start_until_it_answers() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    let service = query(&[], &[&format!("--endpoint={address}")]).await;
+    let answer = service.instant("up", "&partial_response=false").await;
+    assert!(answer.status == 503 && answer.text.contains(&address), "{answer:?}");
+}
