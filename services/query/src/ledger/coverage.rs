@@ -5,9 +5,13 @@
 //! one only if both had the same blocks recently: stores may announce the same labels and times for different blocks.
 //! Receivers replace a store only for their own labels, and only for the times after the blocks that they have taken over from Thanos.
 //! A store does not replace a Prometheus that accepts late samples, because these reach the bucket after the block of their time.
+//!
+//! A sidecar of Thanos announces all times if it does not know its oldest sample, for example while Prometheus has none. So does a query
+//! service above it. Such an endpoint replaces no store, and another endpoint only since its address is known.
 
 use super::record::{CLOCK_TOLERANCE, Record, State, ranges};
 use super::{Announcement, Api, EndpointCriteria, Ledger, Missing, without};
+use farview_model::time::unix_millis;
 use farview_model::{Labels, Slots, TENANT_LABEL, TimeRange};
 use farview_storeapi::{EndpointInfo, Role};
 use std::cell::LazyCell;
@@ -184,7 +188,13 @@ impl Ledger {
     ) -> Vec<TimeRange> {
         let needed = range.intersect(criteria.range);
         let mut covered = Vec::new();
-        for ((_, info), held) in holders.filter(|(holder, _)| self.may_hold(holder, (record, labels, range))) {
+        for ((address, info), held) in holders.filter(|(holder, _)| self.may_hold(holder, (record, labels, range))) {
+            let is_start_unknown = held.mint <= 0 && range.mint > 0 && info.role() != Role::Store;
+            if is_start_unknown && record.is_store() {
+                continue;
+            }
+            let known_since = self.listed.get(address).map_or(now, |listing| listing.since);
+            let held = if is_start_unknown { TimeRange::new(unix_millis(known_since), held.maxt) } else { *held };
             // Retention moves the start of the data. Only the same component shows how far: a sidecar has a shorter
             // retention than a store.
             let expired =

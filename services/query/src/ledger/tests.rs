@@ -125,6 +125,23 @@ impl Service {
 }
 
 #[test]
+fn an_endpoint_that_announces_all_times_has_no_history() {
+    for (component, mint) in [("sidecar", 0), ("sidecar", -62_167_219_200_000), ("query", i64::MIN)] {
+        let unknown = || up("b", info(component, &["east/b"], mint, i64::MAX));
+        let mut service = Service::new();
+        service.set("b", [unknown()]).set("stores", [store("s", &["east/a", "east/b"], "blocks")]);
+        service.set("stores", []);
+        assert_eq!(service.between(START - 3 * DAY, START - 2 * DAY), ["s", "s"], "{component} {mint}");
+        assert_eq!(service.recent(), NOTHING);
+
+        let mut service = Service::new();
+        service.set("b", [unknown()]).set("a", [sidecar("a", "east/a")]).wait(10 * MINUTE).set("a", [down("a")]);
+        assert_eq!(service.between(START - HOUR, START), ["a"], "{component} {mint}");
+        assert_eq!(service.recent(), ["(a)"]);
+    }
+}
+
+#[test]
 fn a_lost_cluster_is_missing_for_as_long_as_it_is_configured() {
     let mut service = Service::new();
     service.set("east", [query("e", &["east"])]).set("west", [query("w", &["west"])]);
