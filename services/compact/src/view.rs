@@ -2,8 +2,8 @@
 
 use crate::claim::{self, Aside, Cache, Claim, Claims, Listed};
 use crate::examined::may_contain;
-use crate::group::{Groups, groups, is_tombstone, labels};
-use crate::plan::{Planner, Rules};
+use crate::group::{Groups, groups, is_live, is_tombstone, labels};
+use crate::plan::{Plan, Planner, Rules};
 use crate::storage::Storage;
 use crate::streams::Streams;
 use farview_block::filter::{self, Blocks, ExcludedBlocks};
@@ -65,7 +65,7 @@ impl View {
         let groups = groups(own, &rules.replica_labels);
         let streams = Streams::new(&groups, fetched.blocks.values(), &rules.replica_labels);
         let mut aside = claim::asides(&claims, time);
-        aside.retain(|id, _| fetched.blocks.get(id).is_some_and(crate::group::is_live));
+        aside.retain(|id, _| fetched.blocks.get(id).is_some_and(is_live));
         aside.retain(|_, aside| aside.memory.is_none_or(|limit| rules.memory <= limit));
         let corrupt = aside.values().filter(|aside| aside.command == mark_command(aside.block, "corrupt"));
         let corrupt = corrupt.map(|aside| (aside.block, aside.reason.clone())).collect();
@@ -90,6 +90,14 @@ impl View {
     pub(crate) fn start_of(&self, claim: &Claim) -> i64 {
         let inputs = claim.inputs.iter().filter_map(|id| self.fetched.blocks.get(id));
         inputs.map(|block| block.meta.min_time).min().unwrap_or_else(|| claim.result.time())
+    }
+
+    /// Returns whether the result of a claim may have lost its `meta.json`, and cannot be made again. `next` is the next plan for its unit.
+    pub(crate) fn may_be_last_copy(&self, claim: &Claim, next: &Plan) -> bool {
+        let planned = next.ids();
+        let is_left = |id: &BlockId| planned.contains(id) || self.fetched.blocks.get(id).is_some_and(is_live);
+        self.fetched.partial.get(&claim.result).is_some_and(|objects| objects.lacks_only_meta())
+            && !claim.inputs.iter().all(is_left)
     }
 
     /// Returns whether a unit can be worked on.
@@ -217,7 +225,27 @@ pub(crate) fn mark_command(block: BlockId, details: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{id, labelled};
+    use crate::group::HOUR;
+    use crate::testing::{block, id, labelled, planner, rules};
+
+    #[test]
+    fn a_takeover_spares_a_result_without_meta_json_that_cannot_be_made_again() {
+        let rules = rules();
+        let blocks =
+            Vec::from_iter((1..=8).map(|n| block(n, i64::from(n - 1) * 2 * HOUR, i64::from(n) * 2 * HOUR, &[n])));
+        let groups = groups(&blocks, &rules.replica_labels);
+        let planner = planner(&groups, &rules, 100 * HOUR);
+        let plan = groups.keys().flat_map(|key| planner.compactions(key).plans).next().unwrap();
+        for (input, is_spared) in [(plan.ids()[0], false), (id(50), true)] {
+            let claim = Claim { inputs: vec![input], ..claim::new(&plan, id(99), "other", 1, Vec::new()) };
+            let unit = plan.units().into_iter().next().unwrap().name();
+            let claims = Claims { listed: vec![claim::Listed { unit, number: 1, modified: 0, claim: Ok(claim) }] };
+            let partial = [(id(99), Arc::clone(&blocks[0].objects))].into();
+            let fetched = Arc::new(Fetched { partial, ..Fetched::default() });
+            let view = View { time: 100 * HOUR, claims, fetched, ..View::default() };
+            assert_eq!(crate::work::seats(&view, &plan, HOUR).is_ok(), is_spared);
+        }
+    }
 
     #[test]
     fn a_selector_sees_replica_labels_except_in_a_hash() {

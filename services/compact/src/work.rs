@@ -147,6 +147,10 @@ pub(crate) fn seats(view: &View, plan: &Plan, patience: i64) -> Result<Seats, (S
         let name = unit.name();
         match view.vacancy(&name, patience) {
             Vacancy::Free { number, attempt, aside } => seats.insert(name, (number, attempt, aside)),
+            // A tombstone would delete its files.
+            Vacancy::Abandoned(head) if head.claim.as_ref().is_ok_and(|claim| view.may_be_last_copy(claim, plan)) => {
+                seats.insert(name, (head.number, 0, Vec::new()))
+            }
             other => return Err((name, other)),
         };
     }

@@ -154,6 +154,26 @@ fn blocks_are_uploaded_inspected_marked_and_deleted() {
 }
 
 #[test]
+fn a_block_that_has_lost_its_meta_json_stays_until_it_is_marked() {
+    let world = World::new();
+    let ids = world.upload();
+    let folders = [0, 1].map(|at| world.path("bucket").join(&ids[at]));
+    std::fs::remove_file(folders[1].join("index")).unwrap();
+    for folder in &folders {
+        std::fs::remove_file(folder.join("meta.json")).unwrap();
+        for file in std::fs::read_dir(folder).unwrap().chain(std::fs::read_dir(folder.join("chunks")).unwrap()) {
+            std::fs::File::open(file.unwrap().path()).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        }
+    }
+    let out = world.found(&["cleanup", "--delete-delay=0s"]);
+    assert!(out.contains(&format!("{}: kept, because it may have lost its meta.json", ids[0])), "{out}");
+    assert_eq!(folders.each_ref().map(|folder| folder.exists()), [true, false], "{out}");
+    world.found(&["mark", "--marker=deletion-mark.json", "--details=given up", "--id", &ids[0]]);
+    world.found(&["cleanup", "--delete-delay=0s"]);
+    assert!(!folders[0].exists());
+}
+
+#[test]
 fn faults_of_blocks_are_found() {
     let world = World::new();
     let data = format!("--path={}", world.path("data").display());

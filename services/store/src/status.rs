@@ -102,7 +102,8 @@ impl Status {
     pub(crate) fn notices(&self) -> Vec<String> {
         let trouble = self.trouble().map(|why| format!("the bucket cannot be listed, new blocks are not found: {why}"));
         let unreadable = self.unreadable.iter().map(|(_, why)| why.clone());
-        trouble.into_iter().chain(unreadable).chain(self.info_since(i64::MIN).map(|info| info.text)).collect()
+        let without_meta = self.without_meta.iter().map(|id| notice::no_meta(id).text);
+        trouble.into_iter().chain(unreadable).chain(without_meta).collect()
     }
 
     /// Returns the info about the newest block [without `meta.json`](Self::without_meta), if it may have samples from `mint` on, in ms.

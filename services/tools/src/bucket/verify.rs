@@ -113,7 +113,7 @@ impl Tool for Verify {
             found += usize::from(objects.may_have_lost_meta(bucket.now()));
             writeln!(
                 out,
-                "{id}: has no meta.json, and a compactor deletes it two days after its last write; restore it unless it is an unfinished upload"
+                "{id}: has no meta.json; restore it, or mark it for deletion if it is an interrupted upload"
             )?;
         }
         let checked = self.selected(&inventory).filter(|entry| entry.block.is_some()).count();

@@ -80,7 +80,7 @@ async fn an_upload_that_has_finished_since_the_listing_is_not_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let bucket = open(&format!("type: FILESYSTEM\nconfig: {{directory: {}}}", dir.path().display()));
     let id = farview_block::BlockId::generate();
-    bucket.put(&format!("{id}/index"), "x".into()).await.unwrap();
+    bucket.put(&format!("{id}/chunks/000001"), "x".into()).await.unwrap();
     let policy =
         Policy { now: bucket.now() + 100 * 3_600_000, delete_delay: 0, consistency_delay: 0, is_expired: &|_| false };
     let plan = farview_block::Inventory::read(&bucket).await.unwrap().garbage(farview_block::BlockKind::Series, policy);

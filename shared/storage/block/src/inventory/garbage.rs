@@ -11,7 +11,7 @@ use farview_model::time::rfc3339;
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// Age in ms after which a block without `meta.json` counts as an aborted upload (Thanos' `PartialUploadThresholdAge`).
+/// Age in ms after which a block without `meta.json` and index counts as an aborted upload (Thanos' `PartialUploadThresholdAge`).
 pub const MAX_UPLOAD_DURATION: i64 = 2 * 86_400_000;
 /// Time for which a tombstone must stay in the bucket, in ms.
 pub const TOMBSTONE_LIFETIME: i64 = 30 * 86_400_000;
@@ -35,7 +35,7 @@ pub enum Reason {
     Marked(i64),
     /// It has a deletion mark, and no `meta.json` any more.
     InterruptedDeletion,
-    /// It has no `meta.json`, and was last written at this time.
+    /// It has neither `meta.json` nor an index, and was last written at this time.
     AbandonedUpload(i64),
     /// It is a tombstone that was written at this time.
     OldTombstone(i64),
@@ -58,13 +58,15 @@ impl fmt::Display for Reason {
     }
 }
 
-/// The reason why a marked block stays after its delay.
+/// The reason why a block stays after its delay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kept {
     /// It is a [last copy](BlockState::LastCopy).
     LastCopy,
     /// A deletion of series has replaced it, and can still be cancelled.
     ForCancellation,
+    /// It [lacks only `meta.json`](BlockObjects::lacks_only_meta). A block that has lost this file looks like an upload that has ended before it.
+    WithoutMeta,
 }
 
 impl fmt::Display for Kept {
@@ -72,6 +74,7 @@ impl fmt::Display for Kept {
         f.write_str(match self {
             Self::LastCopy => "kept, because no complete block contains its data",
             Self::ForCancellation => "kept while a deletion of series can be cancelled",
+            Self::WithoutMeta => "kept, because it may have lost its meta.json; restore it, or mark it for deletion",
         })
     }
 }
@@ -161,7 +164,7 @@ impl Inventory {
 
     fn judge(&self, entry: &Entry, policy: Policy<'_>) -> Option<Result<Reason, Kept>> {
         let Some(block) = &entry.block else {
-            return judge_partial(self.listing(entry.kind).partial.get(&entry.id)?, policy).map(Ok);
+            return judge_partial(self.listing(entry.kind).partial.get(&entry.id)?, policy);
         };
         if entry.state == BlockState::Tombstone {
             let written = block.objects.meta.as_ref()?.modified;
@@ -190,12 +193,16 @@ impl Inventory {
     }
 }
 
-fn judge_partial(objects: &BlockObjects, policy: Policy<'_>) -> Option<Reason> {
+fn judge_partial(objects: &BlockObjects, policy: Policy<'_>) -> Option<Result<Reason, Kept>> {
     if objects.deletion_mark.as_ref().is_some_and(|mark| policy.now - mark.modified >= policy.delete_delay) {
-        return Some(Reason::InterruptedDeletion);
+        return Some(Ok(Reason::InterruptedDeletion));
     }
     let is_old = policy.now - objects.modified > MAX_UPLOAD_DURATION.max(policy.consistency_delay);
-    (is_old && objects.deletion_mark.is_none()).then_some(Reason::AbandonedUpload(objects.modified))
+    let verdict = match objects.lacks_only_meta() {
+        true => Err(Kept::WithoutMeta),
+        false => Ok(Reason::AbandonedUpload(objects.modified)),
+    };
+    (is_old && objects.deletion_mark.is_none()).then_some(verdict)
 }
 
 #[cfg(test)]
