@@ -869,3 +869,19 @@ fn a_window_in_which_all_receivers_of_thanos_lack_samples_is_uncertain() {
         assert_eq!(counts.windows.iter().filter(|window| window.is_uncertain).count(), expected);
     }
 }
+
+#[test]
+fn senders_that_were_merged_in_only_one_share_are_reported() {
+    let scrapes = |from: i64| (from..from + 28).map(|scrape| scrape * 30_000);
+    let of_sender = [("pod", "receive-0"), ("sender", "a")];
+    for (of_thanos, of_farview, from, expected) in [
+        (&of_sender[..], None, 1, true),
+        (&of_sender[..], None, 30, true),
+        (&of_sender[..], None, 60, false),
+        (&of_sender[..], Some(&of_sender[1..]), 1, false),
+        (&of_sender[..1], None, 1, false),
+    ] {
+        let chunks = vec![pushed(Some(of_thanos), scrapes(0)), pushed(of_farview, scrapes(from))];
+        assert_eq!(read(chunks, "").has_merged_senders, expected, "{of_thanos:?} {of_farview:?} {from}");
+    }
+}
