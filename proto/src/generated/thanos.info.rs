@@ -209,6 +209,9 @@ pub struct FarviewSender {
     /// For a metric that rules write: the time for which it depends on earlier results, in ms, if that is known.
     #[prost(int64, optional, tag = "12")]
     pub reach: ::core::option::Option<i64>,
+    /// For each gap that a silent replica may fill: its first and its last time.
+    #[prost(int64, repeated, tag = "13")]
+    pub awaited_gaps: ::prost::alloc::vec::Vec<i64>,
 }
 /// A selector of a rule.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

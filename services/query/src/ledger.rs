@@ -6,7 +6,7 @@
 //! records and declarations (`exchange`). `coverage` compares the records with the endpoints that a request can use.
 //! `senders` does the same for those who push samples to receivers, and `rulers` for the results of rules. `takeover` follows data from Thanos to
 //! Farview and back, and `unseen` finds the receivers and rulers that only the bucket tells of. `partitions` and `hash_shards` do that for stores.
-//! `late_backlogs` names the results of rules that were stored before a sender had delivered.
+//! `late_backlogs` names the results of rules that were stored before a sender had delivered, and `returns` does that for endpoints.
 //!
 //! The ledger does no I/O and reads no clock, so that simulations can use it.
 
@@ -19,6 +19,7 @@ mod missing;
 mod partitions;
 mod pseudonym;
 mod record;
+mod returns;
 mod rulers;
 mod senders;
 mod succession;
@@ -130,6 +131,7 @@ pub struct Ledger {
     /// Endpoints that are unavailable, and data that available ones no longer announce. The most recent ones are first.
     absent: Vec<Record>,
     declarations: Vec<Declaration>,
+    abandoned: Vec<returns::Abandoned>,
     /// By their names.
     senders: BTreeMap<String, senders::Sender>,
     /// The senders whose backlogs came too late for rules, as the receivers announce them.
@@ -170,6 +172,7 @@ impl Ledger {
             present,
             absent,
             declarations,
+            abandoned: Vec::new(),
             senders: BTreeMap::new(),
             late_backlogs: Vec::new(),
             derived_results: BTreeMap::new(),
@@ -238,6 +241,7 @@ impl Ledger {
         self.absent.extend(before.into_values().map(|(record, _)| record));
         self.date_rules(&arrived);
         self.notice_return(&arrived, now);
+        self.notice_abandoned(&arrived, now);
         self.settle(arrived, now);
     }
 

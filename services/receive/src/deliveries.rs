@@ -710,9 +710,10 @@ mod tests {
             let is_awaited = |last: i64| {
                 scrape("b", 200 + missed..=last + missed);
                 let info = announced(&deliveries, &head, (last + missed) * 5_000).unwrap();
-                info.backlog_after.into_iter().chain(info.last_scrape).min() == Some(200 * 5_000)
+                let gaps = info.awaited_gaps.iter().map(|gap| gap.mint - 1);
+                info.backlog_after.into_iter().chain(info.last_scrape).chain(gaps).min() == Some(200 * 5_000)
             };
-            assert_eq!([204, 208, 240, 260].map(is_awaited), [true, true, true, false], "{missed}");
+            assert_eq!([204, 208, 240, 260].map(is_awaited), [true; 4], "{missed}");
             scrape("a", 201..=260 + missed);
             is_awaited(261);
             assert_eq!(late_minutes(&deliveries).len(), 1, "{missed}");
@@ -720,23 +721,35 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_awaited_for_five_minutes_beside_a_silent_twin_but_not_after_a_predecessor() {
-        for (first_of_b, expected) in [(0, 5), (20, 1)] {
-            let head = Head::new(0);
-            let deliveries = deliveries();
-            let scrape = |replica, from: i64, until: i64| {
-                add_series(&head, [replica, "far west", "up", "node"], (from..=until).step_by(15_000), 1.0);
-            };
-            scrape("a", 0, 20 * MINUTE);
-            scrape("b", first_of_b * MINUTE, 30 * MINUTE);
-            announced(&deliveries, &head, 32 * MINUTE);
-            let waits = |minute: &i64| {
-                scrape("b", 32 * MINUTE, minute * MINUTE);
-                let info = announced(&deliveries, &head, minute * MINUTE).unwrap();
-                info.backlog_after.into_iter().chain(info.last_scrape).min() <= Some(30 * MINUTE)
-            };
-            assert_eq!((32..45).take_while(waits).count(), expected);
+    fn a_gap_is_awaited_until_a_silent_twin_returns_but_not_after_a_predecessor() {
+        let gap = [TimeRange::new(30 * MINUTE + 1, 32 * MINUTE - 1)];
+        for (first_of_b, expected) in [(0, &gap[..]), (20, &[])] {
+            for (replica, resumed) in [("a", 20), ("a", 88), ("successor", 88)] {
+                let head = Head::new(0);
+                let scrape = |replica, from: i64, until: i64| {
+                    let times = (from * MINUTE..=until * MINUTE).step_by(15_000);
+                    add_series(&head, [replica, "far west", "up", "node"], times, 1.0);
+                };
+                scrape("a", 0, 20);
+                scrape("b", first_of_b, 30);
+                scrape("b", 32, 90);
+                let info = first_sender(&head, 90);
+                assert_eq!((&info.awaited_gaps[..], info.backlog_after), (expected, None));
+                scrape(replica, resumed, 90);
+                assert_eq!(first_sender(&head, 90).awaited_gaps, [], "{replica} {resumed}");
+            }
         }
+    }
+
+    #[test]
+    fn a_target_that_was_removed_for_a_while_leaves_no_gap_beside_a_silent_twin() {
+        let head = Head::new(0);
+        add_series(&head, ["b", "far west", "up", "node"], minutes(0..=20), 1.0);
+        add(&head, "up", minutes(0..=30), 1.0);
+        add(&head, "up", minutes(31..=31), f64::from_bits(farview_model::STALE_NAN_BITS));
+        add(&head, "up", minutes(36..=60), 1.0);
+        let info = first_sender(&head, 60);
+        assert!(info.is_steady && info.awaited_gaps.is_empty(), "{info:?}");
     }
 
     #[test]
@@ -896,7 +909,7 @@ mod tests {
             add_series(&head, ["b", "far west", "up", "node"], minutes(0..=40), 1.0);
             assert_eq!(first_sender(&head, 40).backlog_after, None);
             add(&head, ahead, minutes(41..=50), 1.0);
-            assert_eq!(first_sender(&head, 50).backlog_after, None, "relabelling drops the metric");
+            assert_eq!(first_sender(&head, 50).backlog_after, Some(30 * MINUTE), "one series shows no relabelling");
         }
     }
 
@@ -917,9 +930,11 @@ mod tests {
 
     #[test]
     fn a_metric_that_a_whole_job_lacks_is_dropped_by_relabelling() {
-        for (other_job, expected) in [("shop", None), ("node", Some(20 * MINUTE))] {
+        let stuck = Some(20 * MINUTE);
+        for (count, other_job, expected) in [(4, "shop", None), (4, "node", stuck), (3, "shop", stuck)] {
             let head = Head::new(0);
-            for (job, instance, last) in [("node", "a", 20), (other_job, "b", 40)] {
+            let stopped = ["a", "b", "c", "d"].map(|instance| ("node", instance, 20)).into_iter().take(count);
+            for (job, instance, last) in stopped.chain([(other_job, "e", 40)]) {
                 for (metric, last) in [("up", 40), ("scrape_series_added", last)] {
                     let labels = Labels::from_pairs([(METRIC_NAME, metric), ("instance", instance), ("job", job)]);
                     add_labels(&head, "a", &labels, minutes(0..=last), 1.0);

@@ -216,6 +216,8 @@ impl Grpc {
         info.deleting_stores = self.endpoints.deleting_stores();
         info.buckets = self.endpoints.buckets();
         info.rollups = self.endpoints.rollups();
+        // The rules above this service have lacked these data too.
+        info.senders = self.endpoints.ledger().returned_endpoints().collect();
         let mut range = TimeRange::EMPTY;
         let mut tsdbs = Vec::new();
         let endpoints = self.endpoints.all();
@@ -256,6 +258,7 @@ impl Grpc {
             info.label_sets.iter_mut().for_each(|labels| *labels = labels.with(selector_labels));
             tsdbs.iter_mut().for_each(|tsdb| tsdb.labels = tsdb.labels.with(selector_labels));
             info.missing.iter_mut().for_each(|missing| missing.labels = missing.labels.with(selector_labels));
+            info.senders.iter_mut().for_each(|sender| sender.labels = sender.labels.with(selector_labels));
             if info.label_sets.is_empty() {
                 info.label_sets.push(selector_labels.clone());
             }
@@ -270,6 +273,7 @@ impl Grpc {
             sets.for_each(|labels| *labels = labels.without(|name| name == label));
             info.notices.clear();
             info.buckets.clear();
+            info.senders.clear();
             info.deleting_stores.clear();
         }
         info.label_sets.sort_unstable();

@@ -9,7 +9,7 @@
 //! A sidecar of Thanos announces all times if it does not know its oldest sample, for example while Prometheus has none. So does a query
 //! service above it. Such an endpoint replaces no store, and another endpoint only since its address is known.
 
-use super::record::{CLOCK_TOLERANCE, Record, State, ranges};
+use super::record::{CLOCK_TOLERANCE, Record, State, has_unknown_start, ranges};
 use super::{Announcement, Api, EndpointCriteria, Ledger, Missing, without};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, Slots, TENANT_LABEL, TimeRange};
@@ -189,7 +189,7 @@ impl Ledger {
         let needed = range.intersect(criteria.range);
         let mut covered = Vec::new();
         for ((address, info), held) in holders.filter(|(holder, _)| self.may_hold(holder, (record, labels, range))) {
-            let is_start_unknown = held.mint <= 0 && range.mint > 0 && info.role() != Role::Store;
+            let is_start_unknown = has_unknown_start(*held, range) && info.role() != Role::Store;
             if is_start_unknown && record.is_store() {
                 continue;
             }

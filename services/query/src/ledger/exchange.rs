@@ -1,6 +1,7 @@
 //! Declarations that an endpoint is gone for good, and the expectations that query services share with each other.
 
 use super::record::{Record, State};
+use super::returns::Abandoned;
 use super::senders::Sender;
 use super::{Api, Ledger, elapsed, pseudonym};
 use farview_model::time::unix_millis;
@@ -12,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, SystemTime};
 
 /// Time for which a declaration is kept for query services that are unreachable.
-const DECLARATIONS_FOR: Duration = Duration::from_secs(30 * 24 * 3_600);
+pub(super) const DECLARATIONS_FOR: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// Maximum difference between the times at which two query services notice the loss of an endpoint.
-const NOTICE_TIME: Duration = Duration::from_secs(60);
+pub(super) const NOTICE_TIME: Duration = Duration::from_secs(60);
 
 /// The statement of an operator that an endpoint is gone for good.
 #[derive(Debug, Clone)]
@@ -44,6 +45,8 @@ pub enum Refusal {
 pub struct Expectations {
     /// Address, ID and age of each declaration.
     gone: Vec<(String, i64, Duration)>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    abandoned: Vec<Abandoned>,
     records: Vec<SharedRecord>,
     /// The time for which the records have been kept.
     #[serde(skip_serializing_if = "Duration::is_zero")]
@@ -212,6 +215,13 @@ impl Ledger {
     /// Closes the records of the endpoints that were declared gone, and removes old declarations.
     pub(super) fn apply_declarations(&mut self, now: SystemTime) {
         self.declarations.retain(|declaration| elapsed(declaration.at, now) <= DECLARATIONS_FOR);
+        for Declaration { address, id, at, .. } in
+            Vec::from_iter(self.declarations.iter().filter(|one| !one.is_applied).cloned())
+        {
+            if self.absent.iter().any(|record| record.address == address) {
+                self.abandon(&address, (id, at), now);
+            }
+        }
         for Declaration { address, at, is_applied, .. } in self.declarations.iter_mut().filter(|one| !one.is_applied) {
             let is_present = self.present.contains_key(address);
             // This service may not have noticed the loss yet.
@@ -233,8 +243,9 @@ impl Ledger {
     /// Returns the declarations for a sibling, and `with_records` also the expected data.
     pub fn share(&self, with_records: bool, now: SystemTime) -> Expectations {
         let gone = self.declarations.iter().map(|one| (one.address.clone(), one.id, elapsed(one.at, now))).collect();
+        let abandoned = if self.tenant_label.is_none() { self.abandoned.clone() } else { Vec::new() };
         if !with_records {
-            return Expectations { gone, ..Expectations::default() };
+            return Expectations { gone, abandoned, ..Expectations::default() };
         }
         let records = self
             .records()
@@ -247,6 +258,7 @@ impl Ledger {
         let senders = if self.tenant_label.is_none() { self.senders.clone() } else { BTreeMap::new() };
         Expectations {
             gone,
+            abandoned,
             records: records.collect(),
             age: elapsed(self.known_since, now),
             listed: listed.collect(),
@@ -306,6 +318,7 @@ impl Ledger {
         }
         self.apply_declarations(now);
         self.known_since = self.known_since.min(before(now, sibling.age));
+        self.add_abandoned(sibling.abandoned.clone(), now);
         self.learn_senders(&sibling.senders);
         self.seen_receivers.extend(sibling.seen_receivers.iter().cloned());
         self.expect_unseen(now);

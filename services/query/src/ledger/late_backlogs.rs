@@ -9,8 +9,8 @@
 //! for that much longer. The ranges of a ruler that is no endpoint are unknown, so the info about its results has no end.
 //!
 //! The invariant: the info lasts as long as the results, also if their rule is removed. A query service has no storage. It hands the names and
-//! ranges of the rules to the receivers, which store them with the times. They also get the times of a sender that returns after it was
-//! declared gone.
+//! ranges of the rules to the receivers, which store them with the times. They also get the times of a sender or an endpoint that returns
+//! after it was declared gone.
 
 use super::rulers::ALERTS;
 use super::{EndpointCriteria, Ledger};
@@ -62,7 +62,7 @@ impl Ledger {
                 info.senders.iter().filter(|other| other.name == name).flat_map(|other| &other.late_backlogs);
             stored.any(|stored| stored.union(*times) == *stored)
         };
-        let mut all = Vec::from_iter(self.returned_senders());
+        let mut all = Vec::from_iter(self.returned_senders().chain(self.returned_endpoints()));
         all.retain(|sender| !sender.late_backlogs.iter().all(|times| is_stored(&sender.name, times)));
         if info.senders.iter().all(|sender| sender.late_backlogs.is_empty()) {
             return all;

@@ -238,6 +238,11 @@ pub(super) fn is_open(range: TimeRange) -> bool {
     range.maxt == i64::MAX
 }
 
+/// Reports whether an endpoint that is no store only seems to have the start of `needed`, because it announces all times.
+pub(super) fn has_unknown_start(held: TimeRange, needed: TimeRange) -> bool {
+    held.mint <= 0 && needed.mint > 0
+}
+
 /// Returns the time range that an endpoint announces for each of these label sets.
 pub(super) fn ranges<'a>(info: &EndpointInfo, sets: &'a [Labels]) -> Vec<(&'a Labels, TimeRange)> {
     let Some(store) = &info.store else { return sets.iter().map(|set| (set, TimeRange::ALL)).collect() };

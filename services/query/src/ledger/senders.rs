@@ -10,7 +10,7 @@
 
 use super::{EndpointCriteria, Ledger, Missing};
 use farview_model::time::{rfc3339_seconds, unix_millis};
-use farview_model::{Labels, METRIC_NAME, TimeRange};
+use farview_model::{Labels, METRIC_NAME, TimeRange, TimeSet};
 use farview_storeapi::SenderInfo;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,12 +52,24 @@ pub(super) struct Sender {
     /// See [`SenderInfo::is_backlog_new`].
     #[serde(skip)]
     is_backlog_new: bool,
+    /// See [`SenderInfo::awaited_gaps`].
+    #[serde(skip)]
+    awaited_gaps: TimeSet,
     /// The start of the current minute, and the shortest ages of its last scrape in the last three minutes. The current one is the last.
     #[serde(skip)]
     ages: Option<(i64, [i64; 3])>,
     /// Whether its delay was unusual at the last announcement.
     #[serde(skip)]
     is_delayed: bool,
+}
+
+/// Samples that a sender has not delivered. Times are in Unix ms.
+struct Outstanding {
+    /// The time up to which its samples have arrived.
+    arrived: i64,
+    /// The last time that they can have.
+    until: i64,
+    problem: String,
 }
 
 fn as_map<S: serde::Serializer>(labels: &Labels, out: S) -> Result<S::Ok, S::Error> {
@@ -68,6 +80,7 @@ impl Sender {
     fn update(&mut self, announced: &[&SenderInfo], now: i64) {
         self.backlog_after = announced.iter().filter_map(|info| info.backlog_after).min();
         self.is_backlog_new = announced.iter().all(|info| info.is_backlog_new || info.backlog_after.is_none());
+        self.awaited_gaps = announced.iter().flat_map(|info| &info.awaited_gaps).copied().collect();
         let last_scrape = announced.iter().filter_map(|info| info.last_scrape).max();
         let last_end = announced.iter().filter_map(|info| info.last_end).max();
         let interval = announced.iter().map(|info| info.interval).filter(|interval| *interval > 0).min();
@@ -93,7 +106,7 @@ impl Sender {
         // Receivers correct their guess when other senders turn out to have stopped too. The series leave them after an hour or more.
         let is_known = last_scrape.is_some() && (NORMAL_DELAY..IN_MEMORY_FOR).contains(&self.delay(now));
         let others = Vec::from_iter(announced.iter().flat_map(|info| &info.other_labels));
-        if is_known || self.behind(now).is_none() && !self.is_delayed {
+        if is_known || self.behind(None, now).is_none() && !self.is_delayed {
             self.other_labels.clear();
         }
         self.other_labels.extend(others.into_iter().map(Labels::to_map));
@@ -133,30 +146,42 @@ impl Sender {
         age.saturating_sub(time_to_next) > usual.saturating_add(UNUSUAL_BY)
     }
 
-    fn last_arrival(&self) -> Option<(i64, String)> {
-        let last = self.last_scrape?;
-        Some((last, format!("its last scrape that has arrived is that of {}", rfc3339_seconds(last))))
+    fn last_arrival(&self) -> Option<Outstanding> {
+        let arrived = self.last_scrape?;
+        let problem = format!("its last scrape that has arrived is that of {}", rfc3339_seconds(arrived));
+        Some(Outstanding { arrived, until: i64::MAX, problem })
     }
 
-    fn backlog(&self) -> Option<(i64, String)> {
-        let time = self.backlog_after?;
-        Some((time, format!("it has a backlog, which it has delivered up to {}", rfc3339_seconds(time))))
+    /// A backlog from before the time `gone`, at which it was declared gone, may never end. It must not hide a later silence.
+    fn backlog(&self, gone: Option<i64>) -> Option<Outstanding> {
+        let arrived = self.backlog_after.filter(|arrived| Some(*arrived) > gone)?;
+        let problem = format!("it has a backlog, which it has delivered up to {}", rfc3339_seconds(arrived));
+        Some(Outstanding { arrived, until: i64::MAX, problem })
+    }
+
+    /// Returns the first of the [`Self::awaited_gaps`] in a range that it has got after the time `gone`.
+    fn awaited_gap(&self, range: TimeRange, gone: Option<i64>) -> Option<Outstanding> {
+        // Its other targets have resumed up to an interval later.
+        let until = |gap: &TimeRange| gap.maxt.saturating_add(self.interval);
+        let gap = self.awaited_gaps.iter().find(|gap| Some(gap.mint) > gone && until(gap) >= range.mint)?;
+        let [from, to] = [gap.mint, gap.maxt].map(rfc3339_seconds);
+        let problem =
+            format!("one of its agents is silent, and the others have missed the scrapes from {from} to {to}");
+        Some(Outstanding { arrived: gap.mint, until: until(&gap), problem })
     }
 
     /// Returns the same as [`Self::behind`] for a delay that is unusual, but too short for a warning.
-    fn delayed(&self, now: i64) -> Option<(i64, String)> {
-        let progress = self.backlog().or_else(|| self.is_delayed.then(|| self.last_arrival())?);
-        progress.filter(|_| self.behind(now).is_none())
+    fn delayed(&self, gone: Option<i64>, now: i64) -> Option<Outstanding> {
+        let progress = self.backlog(gone).or_else(|| self.is_delayed.then(|| self.last_arrival())?);
+        progress.filter(|_| self.behind(gone, now).is_none())
     }
 
-    /// Returns the time up to which its samples have arrived and the reason for the delay, unless that delay is normal.
-    fn behind(&self, now: i64) -> Option<(i64, String)> {
-        if self.backlog_after.is_some() && !self.is_backlog_new {
-            return self.backlog();
-        }
+    /// Returns its outstanding samples, unless their delay is normal.
+    fn behind(&self, gone: Option<i64>, now: i64) -> Option<Outstanding> {
         let was_behind = self.behind_at.is_some_and(|time| now - time < NORMAL_DELAY);
         let limit = if was_behind { CAUGHT_UP_AT } else { NORMAL_DELAY };
-        (self.delay(now) > limit).then(|| self.last_arrival())?
+        let backlog = self.backlog(gone).filter(|_| !self.is_backlog_new);
+        backlog.or_else(|| (self.delay(now) > limit).then(|| self.last_arrival())?)
     }
 }
 
@@ -178,7 +203,7 @@ impl Ledger {
             }
         }
         let gone = self.senders.iter().filter_map(|(name, sender)| {
-            let (arrived, _) = sender.behind(now)?;
+            let arrived = sender.behind(None, now)?.arrived;
             Some((name.clone(), arrived)).filter(|_| self.is_gone(name, arrived))
         });
         let gone = BTreeMap::from_iter(gone);
@@ -194,7 +219,7 @@ impl Ledger {
             }
             sender.last_scrape.is_some() || sender.backlog_after.is_some() || !sender.returns.is_empty()
         });
-        self.late_backlogs.extend(Vec::from_iter(self.returned_senders()));
+        self.late_backlogs.extend(Vec::from_iter(self.returned_senders().chain(self.returned_endpoints())));
     }
 
     /// Describes the senders with [returns](Sender::returns).
@@ -220,24 +245,27 @@ impl Ledger {
     /// Returns the senders whose outstanding samples may match a request.
     pub(crate) fn late_senders(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Vec<Missing> {
         let now = unix_millis(now);
-        self.senders_with(criteria, now, |sender| sender.behind(now))
+        self.senders_with(criteria, now, |sender, gone| sender.behind(gone, now))
     }
 
-    /// Returns the other senders that may match a request and have an unusual delay.
+    /// Returns the other senders that may match a request and have an unusual delay, or a gap that a silent agent may fill.
     pub(crate) fn delayed_senders(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Vec<Missing> {
         let now = unix_millis(now);
-        self.senders_with(criteria, now, |sender| sender.delayed(now))
+        let mut all = self.senders_with(criteria, now, |sender, gone| sender.delayed(gone, now));
+        all.extend(self.senders_with(criteria, now, |sender, gone| sender.awaited_gap(criteria.range, gone)));
+        all
     }
 
-    /// Describes the senders for which `progress` returns the time up to which they have delivered, and a reason.
+    /// Describes the senders with `outstanding` samples. That function also gets the time at which a sender was declared gone.
     fn senders_with(
         &self,
         criteria: &EndpointCriteria<'_>,
         now: i64,
-        progress: impl Fn(&Sender) -> Option<(i64, String)>,
+        outstanding: impl Fn(&Sender, Option<i64>) -> Option<Outstanding>,
     ) -> Vec<Missing> {
         let missing = |(name, sender): (&String, &Sender)| {
-            let (arrived, problem) = progress(sender)?;
+            let Outstanding { arrived, until, problem } =
+                outstanding(sender, self.declared_gone(name).map(unix_millis))?;
             // These are the results of a ruler. Rules that select all metrics would wait for each other.
             if sender.labels.get(METRIC_NAME).is_some() && criteria.matches_metric(UNUSED_METRIC) {
                 return None;
@@ -250,7 +278,7 @@ impl Ledger {
             // The other targets, and the other shards of its queue, may not have got that far.
             let margin = sender.interval.saturating_add((now.saturating_sub(arrived) / 4).clamp(0, NORMAL_DELAY));
             let complete = arrived.saturating_sub(margin).max(0);
-            let gap = criteria.range.intersect(TimeRange::new(complete + 1, i64::MAX));
+            let gap = criteria.range.intersect(TimeRange::new(complete + 1, until));
             (!gap.is_empty() && !self.is_gone(name, arrived)).then(|| Missing {
                 address: name.clone(),
                 component: SenderInfo::COMPONENT.to_owned(),
@@ -406,6 +434,38 @@ mod tests {
         }
     }
 
+    fn west(minute: i64) -> SenderInfo {
+        let last_scrape = Some(minute * MINUTE);
+        SenderInfo { name: "west".to_owned(), last_scrape, interval: 30_000, is_steady: true, ..SenderInfo::default() }
+    }
+
+    #[test]
+    fn a_backlog_that_was_declared_gone_hides_no_later_silence() {
+        let mut ledger = ledger(0);
+        let is_late = |ledger: &mut Ledger, minute: i64, last: i64| {
+            announce(ledger, minute, vec![SenderInfo { backlog_after: Some(80 * MINUTE), ..west(last) }]);
+            !ledger.late_senders(&EndpointCriteria::ALL, at(minute)).is_empty()
+        };
+        assert!(is_late(&mut ledger, 100, 100));
+        ledger.forget("west", at(100)).unwrap();
+        assert_eq!([110, 115].map(|minute| is_late(&mut ledger, minute, 110)), [false, true]);
+    }
+
+    #[test]
+    fn a_gap_beside_a_silent_twin_affects_only_its_own_times() {
+        let mut ledger = ledger(0);
+        let awaited_gaps = vec![TimeRange::new(50 * MINUTE, 52 * MINUTE), TimeRange::new(70 * MINUTE, 72 * MINUTE)];
+        announce(&mut ledger, 100, vec![SenderInfo { awaited_gaps, ..west(100) }]);
+        let count = |ledger: &Ledger, (from, until): (i64, i64)| {
+            let range = TimeRange::new(from * MINUTE, until * MINUTE);
+            ledger.delayed_senders(&EndpointCriteria { range, ..EndpointCriteria::ALL }, at(100)).len()
+        };
+        let ranges = [(0, 45), (40, 100), (55, 65), (71, 71), (75, 100)];
+        assert_eq!(ranges.map(|range| count(&ledger, range)), [0, 1, 0, 1, 0]);
+        ledger.forget("west", at(100)).unwrap();
+        assert_eq!(count(&ledger, (40, 100)), 0);
+    }
+
     #[test]
     fn a_delay_of_under_a_minute_is_reported_only_if_it_is_unusual() {
         for (usual, batch) in [(0, 5), (40, 5), (40, 15)] {
@@ -414,7 +474,7 @@ mod tests {
                 let last_scrape = Some((last - last % batch - usual) * 1_000);
                 let info = SenderInfo { last_scrape, interval: 15_000, is_steady: true, ..SenderInfo::default() };
                 sender.update(&[&info], second * 1_000);
-                sender.is_delayed || sender.behind(second * 1_000).is_some()
+                sender.is_delayed || sender.behind(None, second * 1_000).is_some()
             };
             let reported = Vec::from_iter((600..=1_200).step_by(5).filter(|second| is_delayed(*second, *second)));
             assert!(reported.is_empty(), "{usual} {batch}: {reported:?}");

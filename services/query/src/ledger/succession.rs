@@ -2,7 +2,7 @@
 //! warning behind.
 
 use super::coverage::{Announcements, gaps};
-use super::record::{CLOCK_TOLERANCE, Record, State, is_open};
+use super::record::{CLOCK_TOLERANCE, Record, State, has_unknown_start, is_open};
 use super::{Api, Ledger, ROLLOUT, elapsed, without};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, Slots, TimeRange};
@@ -285,6 +285,7 @@ impl Ledger {
                 if other.component == record.component
                     && (other.identities.is_empty() || record.identities.is_empty())
                     && !other.may_be_other_shard(record, labels, *range)
+                    && (other.is_store() || !has_unknown_start(*held, *range))
                 {
                     covered.push(TimeRange::new(held.mint.saturating_sub(CLOCK_TOLERANCE), held.maxt));
                 }

@@ -1207,3 +1207,41 @@ fn shards_for_later_times_never_replace_a_store_for_old_ones() {
     service.set("stores", [old, shard_of(0, 2), shard_of(1, 2)]).set("stores", [shard_of(0, 2), shard_of(1, 2)]);
     assert_eq!(service.wait(3 * DAY).between(-2 * DAY, -DAY), ["old"]);
 }
+
+#[test]
+fn results_of_rules_lack_an_endpoint_that_returns_after_it_was_declared_gone() {
+    let matchers = [Matcher::equal("__name__", "all:errors")];
+    let infos = |service: &Service, time: i64| {
+        let criteria =
+            EndpointCriteria { matchers: &matchers, range: TimeRange::new(time, time), ..EndpointCriteria::ALL };
+        service.ledger.late_backlogs(&criteria).into_iter().map(|info| info.text).collect::<String>()
+    };
+    for (other, mint, expected) in
+        [("east/a", START - DAY, true), ("east/a", START + 2 * HOUR, false), ("west/b", START - DAY, false)]
+    {
+        let mut first = Service::new();
+        first.set("sidecars", [sidecar("a:1", "west/a"), sidecar("b:1", other)]);
+        first.set("sidecars", [sidecar("b:1", other)]).wait(HOUR);
+        first.ledger.forget("a:1", first.now).unwrap();
+        let mut second = Service::start(first.names.clone(), first.now);
+        second.ask(&first);
+        assert_eq!(infos(second.wait(HOUR), START + HOUR), "");
+        second.set("sidecars", [sidecar_from("c:1", "west/a", mint), sidecar("b:1", other)]).wait(HOUR);
+        let mut third = Service::start(second.names.clone(), second.now);
+        third.ask(&second);
+        for service in [&second, &*third.wait(0)] {
+            let found = [-MINUTE, MINUTE, 2 * HOUR, 2 * HOUR + MINUTE].map(|time| infos(service, START + time));
+            let found = found.map(|text| text.starts_with("the endpoint a:1 has returned"));
+            assert_eq!(found, [false, expected, expected, false], "{other} {mint}");
+        }
+    }
+}
+
+#[test]
+fn a_query_service_that_announces_all_times_does_not_take_over_the_history_of_another_one() {
+    let mut service = Service::new();
+    service.set("old", [up("a:1", info("query", &["west"], START - 30 * DAY, i64::MAX))]);
+    service.set("new", [query("b:1", &["west"])]).set("old", [down("a:1")]).wait(MINUTE);
+    let range = TimeRange::new(START - 20 * DAY, START - 10 * DAY);
+    assert_eq!(service.missing(EndpointCriteria { range, ..EndpointCriteria::ALL }).len(), 1);
+}

@@ -32,6 +32,9 @@ impl Fanout {
             if !matching.missing.is_empty() || matching.unserved_times.is_some() || matching.known == 0 {
                 return Err("an expected endpoint is missing");
             }
+            if !matching.delayed.is_empty() {
+                return Err("a sender is late");
+            }
             if !matching.stale.is_empty() || matching.lost_label.is_some() || matching.without_labels().len() > 1 {
                 return Err("the answer has a warning about the endpoints");
             }

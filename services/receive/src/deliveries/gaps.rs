@@ -5,13 +5,15 @@
 //!
 //! For example, `up` has arrived until 12:00 and from 12:30 on. A second later, it has arrived until 12:01. The sender has a backlog.
 //!
-//! The invariant: a gap counts as a backlog only for [`BACKLOG_WITHIN`] or [`TWIN_WITHIN`], or if it has shrunk within [`DROPPED_AFTER`].
+//! The silent agent of a pair may have the scrapes that the other one has missed. Only the times of these gaps stay missing until it returns.
+//!
+//! The invariant: a gap counts as a backlog only for [`BACKLOG_WITHIN`], or if it has shrunk within [`DROPPED_AFTER`].
 
 use super::late::Missed;
 use super::scrapes::{MAX_JOBS, interval_of};
-use super::targets::Target;
-use super::times::{BACKLOG_WITHIN, DROPPED_AFTER, MIN_PAUSE, TWIN_WITHIN};
-use farview_model::TimeRange;
+use super::targets::{Target, twin_silent_since};
+use super::times::{BACKLOG_WITHIN, DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE};
+use farview_model::{TimeRange, TimeSet};
 use std::collections::BTreeMap;
 
 /// Maximum number of jobs whose gaps are watched after an outage. The jobs of a sender usually have the same ones.
@@ -30,8 +32,6 @@ struct Gap {
     shrunk: Option<i64>,
     /// Whether it lacks several scrapes, and another replica is silent.
     is_beside_silent_replica: bool,
-    /// The time after its end in which its samples may still arrive, in ms.
-    awaited_for: i64,
 }
 
 impl Gap {
@@ -54,22 +54,47 @@ fn common_gaps(replicas: &[&Target<'_>], since: i64) -> Vec<TimeRange> {
     all.map(|[a, b]| TimeRange::new(*a, *b)).collect()
 }
 
+/// Returns the oldest target that each replica has of each job, among those with scrapes after a time in ms.
+fn by_job<'t, 'a>(targets: &'t [Target<'a>], since: i64) -> BTreeMap<&'a str, Vec<&'t Target<'a>>> {
+    let mut going = Vec::from_iter(targets.iter().filter(|target| !target.series.has_ended() && target.last() > since));
+    let newest = going.iter().map(|target| target.last()).max().unwrap_or(since);
+    // The backlog of a target that has been replaced meanwhile arrives at its end, and leaves no gap.
+    going.sort_by_key(|target| (newest - target.last() > MIN_PAUSE, target.first()));
+    let mut jobs: BTreeMap<&str, Vec<&Target<'_>>> = BTreeMap::new();
+    for target in going {
+        if jobs.len() < MAX_JOBS || jobs.contains_key(target.job()) {
+            let replicas = jobs.entry(target.job()).or_default();
+            let is_new = replicas.iter().all(|other| other.stream.external() != target.stream.external());
+            replicas.extend(is_new.then_some(target));
+        }
+    }
+    jobs
+}
+
+/// Returns the length from which a gap of a target lacks several scrapes, in ms.
+fn several_scrapes(target: &Target<'_>) -> i64 {
+    interval_of(target).map_or(i64::MAX, |interval| interval / 2 * 5)
+}
+
+/// Returns the times of the scrapes that only a silent [twin](super::targets::twin_silent_since) of a sender can have.
+pub(super) fn beside_silent_twin(targets: &[Target<'_>]) -> TimeSet {
+    let mut found = TimeSet::default();
+    let Some(since) = twin_silent_since(targets) else { return found };
+    for replicas in by_job(targets, since - MAX_INTERVAL).into_values() {
+        let shortest = replicas.iter().map(|target| several_scrapes(target)).min().unwrap_or(i64::MAX);
+        let is_missed = |gap: &TimeRange| {
+            gap.maxt - gap.mint.max(since) > shortest && !replicas.iter().any(|target| target.has_ended_at(gap.mint))
+        };
+        for gap in common_gaps(&replicas, since - MAX_INTERVAL).into_iter().filter(is_missed) {
+            found.add(TimeRange::new(gap.mint + 1, gap.maxt - 1));
+        }
+    }
+    found
+}
+
 impl Gaps {
     /// Reads the gaps after a time from the oldest target that each replica has of each job. Times are in ms.
     pub(super) fn update(&mut self, targets: &[Target<'_>], since: i64, now: i64) {
-        let mut going =
-            Vec::from_iter(targets.iter().filter(|target| !target.series.has_ended() && target.last() > since));
-        let newest = going.iter().map(|target| target.last()).max().unwrap_or(since);
-        // The backlog of a target that has been replaced meanwhile arrives at its end, and leaves no gap.
-        going.sort_by_key(|target| (newest - target.last() > MIN_PAUSE, target.first()));
-        let mut jobs: BTreeMap<&str, Vec<&Target<'_>>> = BTreeMap::new();
-        for target in going {
-            if jobs.len() < MAX_JOBS || jobs.contains_key(target.job()) {
-                let replicas = jobs.entry(target.job()).or_default();
-                let is_new = replicas.iter().all(|other| other.stream.external() != target.stream.external());
-                replicas.extend(is_new.then_some(target));
-            }
-        }
         let follow = |job: &str, replicas: &[&Target<'_>], around: TimeRange| {
             let mut earlier = self.0.get(job).into_iter().flatten();
             let shrunk =
@@ -77,13 +102,10 @@ impl Gaps {
                     let is_smaller = gap.around != around && gap.around.union(around) == gap.around;
                     if is_smaller { Some(now) } else { gap.shrunk }
                 });
-            let is_beside_silent_replica = replicas.iter().any(|target| {
-                target.has_silent_replica
-                    && interval_of(target).is_some_and(|interval| around.maxt - around.mint > interval / 2 * 5)
-            });
-            let has_twin = is_beside_silent_replica && replicas.iter().any(|target| target.has_silent_twin);
-            let awaited_for = if has_twin { TWIN_WITHIN } else { BACKLOG_WITHIN };
-            Gap { around, instance: replicas[0].instance().to_owned(), shrunk, is_beside_silent_replica, awaited_for }
+            let is_beside_silent_replica = replicas
+                .iter()
+                .any(|target| target.has_silent_replica && around.maxt - around.mint > several_scrapes(target));
+            Gap { around, instance: replicas[0].instance().to_owned(), shrunk, is_beside_silent_replica }
         };
         let of_job = |(job, replicas): (&str, Vec<&Target<'_>>)| {
             (
@@ -91,7 +113,7 @@ impl Gaps {
                 common_gaps(&replicas, since).into_iter().map(|around| follow(job, &replicas, around)).collect(),
             )
         };
-        self.0 = jobs.into_iter().map(of_job).collect();
+        self.0 = by_job(targets, since).into_iter().map(of_job).collect();
     }
 
     /// Returns the gaps of some jobs that end after a time, in ms.
@@ -119,7 +141,7 @@ impl Gaps {
                 |gap: &Gap| earlier.iter().filter(|other| other.length() >= gap.length() / 4 * 3).count() >= USUAL_FROM;
             let is_awaited =
                 |gap: &Gap| gap.is_beside_silent_replica || gap.around.mint < outage.maxt && !is_usual(gap);
-            let mut recent = own.iter().filter(|gap| now - gap.around.maxt < gap.awaited_for);
+            let mut recent = own.iter().filter(|gap| now - gap.around.maxt < BACKLOG_WITHIN);
             own.first().filter(|_| recent.any(is_awaited)).map(|gap| gap.around.mint)
         };
         self.0.values().filter_map(of_job).min()

@@ -1,5 +1,6 @@
 //! Describes the progress of a sender by the scrapes of its targets.
 
+use super::gaps;
 use super::targets::Target;
 use super::times::{BACKLOG_WITHIN, MAX_INTERVAL, MAX_SKEW, MIN_PAUSE, QUEUE_SPREAD};
 use farview_model::{Labels, Matcher, Slots, TimeRange};
@@ -15,6 +16,8 @@ const RELABELLED_AFTER: i64 = 15 * 60_000;
 const SCRAPE_TIMEOUT: i64 = 10_000;
 /// Maximum number of targets whose series tell a stuck queue from relabelling, both of those that are behind and of the others.
 const MAX_COMPARED: usize = 8;
+/// Number of series that must have stopped beside the first one of their metric to show relabelling. A queue rarely has all of them.
+const RELABELLED_FROM: usize = 3;
 /// Maximum number of jobs of a sender whose intervals are compared.
 pub(super) const MAX_JOBS: usize = 16;
 
@@ -43,35 +46,36 @@ fn end_of_agent(going: &[Target<'_>]) -> Option<i64> {
     stopped.nth(if is_other_agent { 0 } else { 3 * running.len() }).map(|_| end)
 }
 
-/// Returns whether a metric has long stopped for some series of these targets of one replica, and goes on for others of the affected jobs.
-/// A queue has some series of each metric, whereas relabelling drops whole metrics.
-fn has_divided_metric(targets: &[&Target<'_>], now: i64) -> bool {
+/// Returns whether relabelling explains the series that have long stopped for these targets of one replica. A queue has some series of each
+/// metric, whereas relabelling drops whole metrics of a job. Metrics with a single series fit both.
+fn is_relabelled(targets: &[&Target<'_>], now: i64) -> bool {
     let end_of = |target: &Target<'_>| Some(target.behind?.range().maxt).filter(|end| now - end >= RELABELLED_AFTER);
     let (behind, others): (Vec<&Target<'_>>, Vec<_>) = targets.iter().partition(|target| end_of(target).is_some());
     let jobs = BTreeSet::from_iter(behind.iter().map(|target| target.job()));
     let others = others.into_iter().filter(|target| jobs.contains(target.job()));
-    let mut stopped = BTreeSet::new();
+    let mut stopped: BTreeMap<String, usize> = BTreeMap::new();
     let mut going = BTreeSet::new();
     for target in behind.into_iter().take(MAX_COMPARED).chain(others.take(MAX_COMPARED)) {
         let own = [Matcher::equal("job", target.job()), Matcher::equal("instance", target.instance())];
         let found = target.stream.select(&own, TimeRange::ALL, Slots::ALL);
         for series in found.iter().filter(|series| !series.has_ended()) {
             if Some(series.range().maxt) == end_of(target) {
-                stopped.insert(series.metric_name().to_owned());
+                *stopped.entry(series.metric_name().to_owned()).or_default() += 1;
             } else if target.last() - series.range().maxt <= MAX_INTERVAL {
                 going.insert(series.metric_name().to_owned());
             }
         }
     }
-    !stopped.is_disjoint(&going)
+    stopped.keys().all(|metric| !going.contains(metric))
+        && stopped.values().map(|count| count - 1).sum::<usize>() >= RELABELLED_FROM
 }
 
 /// Returns the time up to which all queues of one replica have delivered, if one of them is stuck.
 fn end_of_queue(targets: &[&Target<'_>], now: i64) -> Option<i64> {
     let current = Vec::from_iter(targets.iter().copied().filter(|one| now - one.last() <= MAX_INTERVAL + MIN_PAUSE));
-    let is_divided = LazyCell::new(|| has_divided_metric(&current, now));
+    let is_dropped = LazyCell::new(|| is_relabelled(&current, now));
     let stopped = current.iter().filter_map(|target| Some((*target, target.behind?.range().maxt)));
-    let stuck = stopped.filter(|(_, end)| now - end < RELABELLED_AFTER || *is_divided);
+    let stuck = stopped.filter(|(_, end)| now - end < RELABELLED_AFTER || !*is_dropped);
     let (target, end) = stuck.min_by_key(|(_, end)| *end)?;
     // The series of one scrape arrive some seconds apart.
     let interval = interval_of(target)?;
@@ -152,6 +156,9 @@ pub(super) fn describe(all: &[Target<'_>], now: i64) -> SenderInfo {
     info.is_steady = rhythms.values().chain(&predecessor).chain(&running).any(|one| one.is_steady);
     info.is_steady = info.is_steady || !rhythms.is_empty() && oldest.into_iter().any(was_steady);
     info.backlog_after = stuck_at.filter(|_| info.is_steady);
+    if info.is_steady {
+        info.awaited_gaps = gaps::beside_silent_twin(all).iter().collect();
+    }
     let intervals = BTreeMap::from_iter(rhythms.iter().filter_map(|(job, one)| Some((*job, one.interval?))));
     info.interval = intervals.values().copied().min().unwrap_or(0);
     info.next_scrape = next_scrape(&going, &intervals, last_scrape);

@@ -7,7 +7,7 @@
 use super::times::{MAX_INTERVAL, MAX_SKEW, MIN_PAUSE, QUEUE_SPREAD};
 use farview_head::record::SeriesId;
 use farview_head::{Selection, SeriesRef, Stream};
-use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange};
+use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange, is_stale_nan};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -39,31 +39,43 @@ pub(super) struct Target<'a> {
     pub(super) is_probe: bool,
     /// Whether another replica of its sender has stopped, and may deliver the scrapes that this one misses.
     pub(super) has_silent_replica: bool,
-    /// Whether such a replica has run beside another one. Otherwise it may only be a predecessor with another name.
-    pub(super) has_silent_twin: bool,
     /// Its series `up`, if this member has that one.
     up: Option<SeriesRef<'a>>,
     last: i64,
 }
 
-/// Sets [`Target::has_silent_replica`] and [`Target::has_silent_twin`] for the targets of a sender.
-pub(super) fn note_silent_replicas(all: &mut [Target<'_>]) {
+/// Returns the times of the scrapes of each replica of a sender.
+fn replica_times(all: &[Target<'_>]) -> Vec<TimeRange> {
     let mut replicas: BTreeMap<&Labels, TimeRange> = BTreeMap::new();
     for target in all.iter().filter(|target| !target.series.has_ended()) {
         let times = replicas.entry(target.stream.external()).or_insert(TimeRange::EMPTY);
         *times = times.union(TimeRange::new(target.first(), target.last));
     }
-    let has_run_beside_another = |times: &&TimeRange| {
-        let common = replicas.values().map(|other| other.intersect(**times));
-        common.filter(|common| !common.is_empty() && common.maxt - common.mint > MAX_INTERVAL).count() > 1
-    };
-    let oldest = replicas.values().map(|times| times.maxt).min();
-    let oldest_twin = replicas.values().filter(has_run_beside_another).map(|times| times.maxt).min();
+    replicas.into_values().collect()
+}
+
+/// Sets [`Target::has_silent_replica`] for the targets of a sender.
+pub(super) fn note_silent_replicas(all: &mut [Target<'_>]) {
+    let oldest = replica_times(all).iter().map(|times| times.maxt).min();
     for target in all {
-        let is_silent = |last: i64| target.last - last > MIN_PAUSE;
-        [target.has_silent_replica, target.has_silent_twin] =
-            [oldest, oldest_twin].map(|last| last.is_some_and(is_silent));
+        target.has_silent_replica = oldest.is_some_and(|last| target.last - last > MIN_PAUSE);
     }
+}
+
+/// Returns the last scrape of a silent replica that has run beside another one, in ms. Any other may only be a predecessor with another name.
+/// So may a twin, if as many replicas run as in its time.
+pub(super) fn twin_silent_since(all: &[Target<'_>]) -> Option<i64> {
+    all.iter().find(|target| target.has_silent_replica)?;
+    let replicas = replica_times(all);
+    let newest = replicas.iter().map(|times| times.maxt).max()?;
+    let (silent, running): (Vec<TimeRange>, Vec<_>) =
+        replicas.iter().partition(|times| newest - times.maxt > MIN_PAUSE);
+    let is_twin = |own: &&TimeRange| {
+        let end = TimeRange::new(own.maxt - MAX_INTERVAL, own.maxt - MIN_PAUSE);
+        let count = replicas.iter().filter(|other| other.intersect(end) == end).count();
+        own.mint <= end.mint && running.len() < count
+    };
+    silent.iter().filter(is_twin).map(|times| times.maxt).min()
 }
 
 pub(super) fn samples_of(stream: &Stream, series: &SeriesId, range: TimeRange) -> Samples {
@@ -107,6 +119,11 @@ impl<'a> Target<'a> {
         samples.values.last().map(|value| *value > 0.0)
     }
 
+    /// Returns whether it has a stale marker at a time in ms, because it was removed.
+    pub(super) fn has_ended_at(&self, time: i64) -> bool {
+        samples_of(self.stream, &self.series.id(), TimeRange::new(time, time)).values.into_iter().any(is_stale_nan)
+    }
+
     /// Returns the times of its scrapes in a range, in ms.
     pub(super) fn times(&self, range: TimeRange) -> Vec<i64> {
         samples_of(self.stream, &self.series.id(), range).timestamps
@@ -145,7 +162,6 @@ impl<'a> ScrapeSeries<'a> {
             behind: Some(oldest).filter(|oldest| !oldest.has_ended() && last(&newest) - last(oldest) > QUEUE_SPREAD),
             is_probe: probing_jobs.contains(&newest.get("job")),
             has_silent_replica: false,
-            has_silent_twin: false,
             up: Some(first).filter(|first| first.metric_name() == "up"),
             last: last_until(self.stream, newest, now),
         })

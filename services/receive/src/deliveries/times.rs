@@ -6,9 +6,6 @@ pub(super) const MAX_INTERVAL: i64 = 5 * 60_000;
 pub(super) const MIN_PAUSE: i64 = 60_000;
 /// Time after a gap in which its samples may still arrive.
 pub(super) const BACKLOG_WITHIN: i64 = 60_000;
-/// The same if the other agent of a pair is silent, and may have these samples. Until then, the offset or the range of a rule usually
-/// reaches into the gap, which would end its alerts.
-pub(super) const TWIN_WITHIN: i64 = 5 * 60_000;
 /// Time without progress after which a sender has dropped its outstanding samples.
 pub(super) const DROPPED_AFTER: i64 = 120_000;
 /// Maximum time by which one queue of a healthy sender is behind the others. Prometheus sends a batch after 5 seconds.

@@ -132,7 +132,7 @@ pub struct EndpointInfo {
     pub deleting_stores: Vec<Self>,
     /// For a query service, the ID and the streams of each bucket below it.
     pub buckets: Vec<Self>,
-    /// Set by a receiver: how far its senders have delivered.
+    /// Set by a receiver: how far its senders have delivered. A query service names the endpoints that have returned too late for rules.
     pub senders: Vec<SenderInfo>,
 }
 

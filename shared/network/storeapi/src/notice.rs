@@ -193,10 +193,10 @@ pub fn missing(data: &MissingData, is_known: bool, now: i64) -> String {
     format!("{} {endpoint} {state}: {problem}", if component.is_empty() { "endpoint" } else { component })
 }
 
-/// Returns the info about a sender whose delay is unusual, but too short for a warning.
+/// Returns the info about a sender whose delay is unusual, but too short for a warning, or whose silent agent may fill a gap.
 pub fn delayed(data: MissingData) -> Notice {
     let MissingData { component, endpoint, labels, problem, .. } = &data;
-    let text = format!("{component} {endpoint} with {labels} is late, its newest samples may be missing: {problem}");
+    let text = format!("{component} {endpoint} with {labels} is late, its samples may be incomplete: {problem}");
     Notice { is_info: true, ..Notice::about(data, text) }
 }
 
@@ -238,7 +238,7 @@ pub fn not_served(block: impl std::fmt::Display, rest: &str) -> String {
 }
 
 const NO_META: &str =
-    ": it has an index, but no meta.json; restore it, or remove its folder if it is an interrupted upload";
+    ": it has an index, but no meta.json; restore it, or mark it for deletion if it is an interrupted upload";
 
 /// Describes a block that has lost its `meta.json`, or whose upload has ended just before it.
 pub fn no_meta(block: impl std::fmt::Display) -> Notice {
@@ -295,9 +295,12 @@ pub fn parts_of_writes() -> Notice {
 /// Returns the notice about samples that have come too late for rules. It is a hint, because they are stored and nothing is left to wait for.
 pub fn late_backlog(sender: &str, times: TimeRange) -> Notice {
     let [from, until] = [times.mint, times.maxt].map(rfc3339);
-    let text = format!(
-        "the sender {sender} has delivered a backlog after its newer samples; recorded series and alerts between {from} and {until} {LATE_BACKLOG}"
-    );
+    // Only the name of an endpoint begins with an address.
+    let event = match sender.rsplit_once('@').filter(|(address, _)| address.contains(':')) {
+        Some((address, _)) => format!("the endpoint {address} has returned with samples after it was declared gone"),
+        None => format!("the sender {sender} has delivered a backlog after its newer samples"),
+    };
+    let text = format!("{event}; recorded series and alerts between {from} and {until} {LATE_BACKLOG}");
     Notice { times, ..Notice::info(text) }
 }
 

@@ -27,10 +27,20 @@ pub struct SenderInfo {
     pub is_backlog_new: bool,
     /// Set while it is late: the labels of those of its series that have their own value for one of its labels.
     pub other_labels: Vec<Labels>,
+    /// The times that all running replicas have missed, and that a silent one may deliver.
+    pub awaited_gaps: Vec<TimeRange>,
     /// The times of the results of rules that may lack its samples, because these came too late.
     pub late_backlogs: Vec<TimeRange>,
     /// In an entry of [`Self::of_result`]: the time for which the metric depends on earlier results, in ms, if that is known.
     pub reach: Option<i64>,
+}
+
+fn ranges_from_proto(times: &[i64]) -> Vec<TimeRange> {
+    times.as_chunks().0.iter().map(|[from, until]| TimeRange::new(*from, *until)).collect()
+}
+
+fn ranges_to_proto(ranges: &[TimeRange]) -> Vec<i64> {
+    ranges.iter().flat_map(|times| [times.mint, times.maxt]).collect()
 }
 
 impl SenderInfo {
@@ -53,7 +63,6 @@ impl SenderInfo {
 
     /// Converts the protobuf message.
     pub fn from_proto(sender: FarviewSender) -> Self {
-        let late = sender.late_backlogs.as_chunks().0.iter();
         Self {
             name: sender.name,
             labels: sender.labels.as_ref().map(labels_from_proto).unwrap_or_default(),
@@ -65,7 +74,8 @@ impl SenderInfo {
             backlog_after: sender.backlog_after,
             is_backlog_new: sender.is_backlog_new,
             other_labels: sender.other_labels.iter().map(labels_from_proto).collect(),
-            late_backlogs: late.map(|[from, until]| TimeRange::new(*from, *until)).collect(),
+            awaited_gaps: ranges_from_proto(&sender.awaited_gaps),
+            late_backlogs: ranges_from_proto(&sender.late_backlogs),
             reach: sender.reach,
         }
     }
@@ -82,7 +92,8 @@ impl SenderInfo {
             backlog_after: self.backlog_after,
             is_backlog_new: self.is_backlog_new,
             other_labels: self.other_labels.iter().map(labels_to_proto).collect(),
-            late_backlogs: self.late_backlogs.iter().flat_map(|times| [times.mint, times.maxt]).collect(),
+            awaited_gaps: ranges_to_proto(&self.awaited_gaps),
+            late_backlogs: ranges_to_proto(&self.late_backlogs),
             reach: self.reach,
         }
     }

@@ -1,0 +1,103 @@
+//! Notices when an endpoint returns after it was declared gone for good.
+//!
+//! Rules stop waiting for such an endpoint, and their stored results cannot be replaced. Its data then count as a
+//! [late backlog](super::late_backlogs).
+//!
+//! For example, the sidecar of `west` is lost at 12:00, is declared gone at 12:30, and answers again at 14:00. Recorded series and alerts
+//! from 12:00 to 14:00 get the info. They get none if a replica has answered for it, or if it returns with an empty disk.
+//!
+//! The invariant: siblings exchange their entries, and receivers store those that have returned, so the info outlasts a query service.
+
+use super::coverage::Announcements;
+use super::exchange::{DECLARATIONS_FOR, NOTICE_TIME};
+use super::record::CLOCK_TOLERANCE;
+use super::{Api, EndpointCriteria, Ledger, Missing, elapsed, without};
+use farview_model::time::unix_millis;
+use farview_model::{Labels, TimeRange};
+use farview_storeapi::{Role, SenderInfo};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+/// Maximum number of entries. The oldest ones are dropped.
+const MAX_ENTRIES: usize = 1_000;
+
+/// Data that were missing when their endpoint was declared gone. Times are in Unix ms.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Abandoned {
+    address: String,
+    /// The ID of the declaration.
+    declaration: i64,
+    component: String,
+    labels: BTreeMap<String, String>,
+    /// The time since which they are missing, but not before the first sample with which they have returned.
+    since: i64,
+    returned: Option<i64>,
+}
+
+impl Ledger {
+    /// Remembers the missing data of an endpoint, before the declaration with this ID and time takes effect.
+    pub(super) fn abandon(&mut self, address: &str, (declaration, at): (i64, SystemTime), now: SystemTime) {
+        let live = Vec::from_iter(self.present.iter().map(|(address, (_, info))| (address.clone(), info.clone())));
+        let live = Announcements::of(&live, Api::Store);
+        let missing = |range, is_store: bool| {
+            let criteria = EndpointCriteria { range, replica_labels: &self.replica_labels, ..EndpointCriteria::ALL };
+            let all = self.uncovered(&live, &criteria, now).into_iter();
+            all.filter(move |one| (Role::of(&one.component) == Role::Store) == is_store)
+        };
+        // A replica with a shorter history still has the samples that rules read.
+        let all = missing(TimeRange::new(unix_millis(now), i64::MAX), false).chain(missing(TimeRange::ALL, true));
+        let is_given_up =
+            |one: &Missing| one.address == address && !one.replica_answers && elapsed(at, one.since) <= NOTICE_TIME;
+        let entries = all.filter(is_given_up).map(|one| Abandoned {
+            address: one.address,
+            declaration,
+            component: one.component,
+            labels: one.labels.to_map(),
+            since: unix_millis(one.since),
+            returned: None,
+        });
+        self.add_abandoned(entries.collect(), now);
+    }
+
+    /// Adds entries of this service or of a sibling, and drops those that have expired.
+    pub(super) fn add_abandoned(&mut self, entries: Vec<Abandoned>, now: SystemTime) {
+        let oldest = unix_millis(now) - DECLARATIONS_FOR.as_millis() as i64;
+        let key = |one: &Abandoned| (std::cmp::Reverse(one.declaration), one.address.clone(), one.labels.clone());
+        self.abandoned.extend(entries);
+        self.abandoned.retain(|one| one.returned.is_some() || one.declaration >= oldest);
+        self.abandoned.sort_by_cached_key(|one| (key(one), std::cmp::Reverse(one.returned), one.since));
+        self.abandoned.dedup_by_key(|one| key(one));
+        self.abandoned.truncate(MAX_ENTRIES);
+    }
+
+    /// Looks for abandoned data in the endpoints at the addresses that have just become available.
+    pub(super) fn notice_abandoned(&mut self, arrived: &[String], now: SystemTime) {
+        let now = unix_millis(now);
+        for (record, _) in arrived.iter().filter_map(|address| self.present.get(address)) {
+            // The other shards of a bucket have the same labels.
+            let may_be_same = |one: &&mut Abandoned| {
+                one.returned.is_none()
+                    && one.component == record.component
+                    && (!record.is_store() || one.address == record.address)
+            };
+            for one in self.abandoned.iter_mut().filter(may_be_same) {
+                if let Some(held) = record.data.get(&Labels::from_pairs(&one.labels)) {
+                    one.since = one.since.max(held.mint);
+                    one.returned = Some(if held.mint < now - CLOCK_TOLERANCE { now } else { one.since });
+                }
+            }
+        }
+    }
+
+    /// Describes the endpoints that have returned with data, as senders with a late backlog.
+    pub(crate) fn returned_endpoints(&self) -> impl Iterator<Item = SenderInfo> {
+        self.abandoned.iter().filter_map(|one| {
+            let returned = one.returned.filter(|returned| *returned > one.since)?;
+            let labels = without(&Labels::from_pairs(&one.labels), &self.replica_labels);
+            let name = format!("{}@{:08x}", one.address, labels.hash64() as u32);
+            let late_backlogs = vec![TimeRange::new(one.since, returned)];
+            Some(SenderInfo { name, labels, late_backlogs, ..SenderInfo::default() })
+        })
+    }
+}
