@@ -48,8 +48,6 @@ pub struct Samples {
     pub windows: Vec<Window>,
     /// Whether the samples of receivers that take turns were united. Two servers with a receiver each can have the same scrape times.
     pub may_have_two_servers: bool,
-    /// Whether a compactor has deduplicated the senders in only one share of the series. Samples and stale markers can be lost that way.
-    pub has_merged_senders: bool,
     /// See [`Samples::spare_histogram`].
     pub spare: Spare,
 }
@@ -101,7 +99,6 @@ impl Samples {
         self.histogram_start_timestamps.clear();
         self.windows.clear();
         self.may_have_two_servers = false;
-        self.has_merged_senders = false;
     }
 
     /// Returns a histogram with any content, which a decoder can overwrite. A new one needs three allocations, which take longer than decoding it.

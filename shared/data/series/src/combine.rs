@@ -33,7 +33,6 @@ use list::List;
 use smallvec::SmallVec;
 use std::ops::Range;
 
-pub(crate) use shares::has_merged_senders;
 pub use stored::{Combined, combine_replicas, merge_overlaps};
 
 /// Combines decoded samples, given as one list per source with the preferred source first. Appends the samples in

@@ -2,9 +2,9 @@
 
 mod deltas;
 
+use crate::combine::combine_chunks;
 use crate::combine::order::lists;
 use crate::combine::windows::{Sources, single};
-use crate::combine::{combine_chunks, has_merged_senders};
 use crate::counter::CounterTotal;
 use crate::dedup::float_pair::{self, Replica};
 use crate::dedup::{DedupFunc, dedup};
@@ -93,7 +93,6 @@ impl SeriesReader {
             sources.has_deltas = true;
         }
         out.may_have_two_servers |= raw.may_have_two_servers;
-        out.has_merged_senders |= raw.has_merged_senders;
         sources.add_raw(raw);
         if !sources.combine(range, out) {
             self.read_wanted(within(range).filter(is_raw), range, out)?;
@@ -116,9 +115,8 @@ impl SeriesReader {
             return self.read_disjoint(wanted, range, out);
         }
         if fills {
-            let lists = lists(wanted.clone());
+            let lists = lists(wanted);
             combine_chunks(&lists, self.counter, range, out)?;
-            out.has_merged_senders |= has_merged_senders(wanted);
             out.may_have_two_servers |= lists.iter().any(|list| list.may_have_two_servers);
             return Ok(());
         }

@@ -127,7 +127,8 @@ impl Filling<'_, '_> {
                 continue;
             }
             self.fill(number + 1, Window { from, to: to.min(t - 1) })?;
-            from = from.max(t);
+            // The interval of a share can seem so long that `from` is after the marker of the next source.
+            from = t;
             if !self.has_current_sample(number + 1, t, last)? {
                 self.append_run(number, position.at..position.at + 1);
                 from = from.max(t + 1);

@@ -16,15 +16,11 @@ use super::list::List;
 use super::nearby::phase_difference;
 use super::pairs::{JITTER, Sample, have_one_offset, have_same_scrapes, overlaps, samples};
 use crate::{AggrChunk, Source};
-use farview_model::{TimeRange, TimeSet};
 use smallvec::SmallVec;
 use std::sync::LazyLock;
 
 /// Number of changes between two sources after which they can be told to be different servers.
 const ENOUGH_CHANGES: usize = 8;
-
-/// Time for which a sample stays visible by default, in ms.
-const LOOKBACK: i64 = 5 * 60_000;
 
 /// The source of [merged](label_merged) chunks.
 static MERGED: LazyLock<Source> = LazyLock::new(Source::default);
@@ -184,20 +180,6 @@ pub(super) fn label_merged(lists: &mut SmallVec<[List<'_>; 4]>) {
     lists.push(List { chunks, ..List::new(Some(&MERGED), 0) });
     lists[at].chunks = others;
     lists.retain(|list| !list.chunks.is_empty());
-}
-
-/// Reports whether the compactor of Thanos has deduplicated the senders in Farview's share of a series. In the share of Thanos, their label
-/// is no external one, so they stay apart there. Nobody can tell whose samples and stale markers the merged share lacks.
-pub(crate) fn has_merged_senders<'a>(chunks: impl Iterator<Item = &'a AggrChunk> + Clone) -> bool {
-    let names_sender = |source: &Source| {
-        source.is_of_thanos_receiver
-            && source.replica.iter().any(|(name, value)| !Source::is_receiver_label(name, value))
-    };
-    let of_senders = chunks.clone().filter(|chunk| chunk.source.as_deref().is_some_and(names_sender));
-    let around =
-        |chunk: &AggrChunk| TimeRange::new(chunk.mint.saturating_sub(LOOKBACK), chunk.maxt.saturating_add(LOOKBACK));
-    let times = TimeSet::from_iter(of_senders.map(around));
-    !times.is_empty() && chunks.filter(|chunk| chunk.source.is_none()).any(|chunk| times.overlaps(chunk.range()))
 }
 
 /// Finds the chunks for which the same endpoint has others with fewer replica labels, and gives both the shorter of their scrape intervals.

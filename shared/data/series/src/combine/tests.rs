@@ -871,17 +871,14 @@ fn a_window_in_which_all_receivers_of_thanos_lack_samples_is_uncertain() {
 }
 
 #[test]
-fn senders_that_were_merged_in_only_one_share_are_reported() {
-    let scrapes = |from: i64| (from..from + 28).map(|scrape| scrape * 30_000);
-    let of_sender = [("pod", "receive-0"), ("sender", "a")];
-    for (of_thanos, of_farview, from, expected) in [
-        (&of_sender[..], None, 1, true),
-        (&of_sender[..], None, 30, true),
-        (&of_sender[..], None, 60, false),
-        (&of_sender[..], Some(&of_sender[1..]), 1, false),
-        (&of_sender[..1], None, 1, false),
-    ] {
-        let chunks = vec![pushed(Some(of_thanos), scrapes(0)), pushed(of_farview, scrapes(from))];
-        assert_eq!(read(chunks, "").has_merged_senders, expected, "{of_thanos:?} {of_farview:?} {from}");
+fn a_series_stays_ended_if_the_range_has_only_sparse_shares_of_a_pair() {
+    let share = |replica: &str, times: &[i64]| {
+        let value = |time: &i64| (1_000 + time, if Some(time) == times.last() { MARKER } else { 1.0 });
+        chunk(&Vec::from_iter(times.iter().map(value)), source(replica, 0))
+    };
+    let of_b = share("b", &[-360, -330, -270, -240, -210, -180, -60, -30, 0]);
+    for of_a in [&[-343, -223, -73, -43, -13][..], &[-643, -523, -403, -283, -163, -43, -13]] {
+        let got = pairs(&read(vec![share("a", of_a), of_b.clone()], ""));
+        assert!(got.last().is_some_and(|(_, value)| value.is_nan()), "{got:?}");
     }
 }

@@ -22,11 +22,6 @@ impl ResolutionCheck {
         {
             to.info(*span, text);
         }
-        if samples.has_merged_senders {
-            let text = "the compactor of Thanos has merged the senders in a part of these samples, during a move between the receivers of \
-                        Thanos and Farview; a series can lack samples there, or stay visible after its end";
-            to.info(*span, text);
-        }
         let Some(coarsest) = samples.windows.iter().map(|window| window.resolution).max() else { return };
         if coarsest > sufficient_resolution(func, *range) {
             let need = if needs_raw_samples(func) { "raw samples" } else { "a longer range or finer data" };
