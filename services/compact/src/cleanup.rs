@@ -45,8 +45,8 @@ pub(crate) struct Cleanup {
     pub(crate) steps: Vec<Step>,
     /// Damaged results, whose inputs are kept.
     pub(crate) incomplete: Vec<BlockId>,
-    /// Marked blocks that have the last copy of their samples.
-    pub(crate) last_copies: Vec<BlockId>,
+    /// The blocks that stay because they may have the last copy of their samples.
+    pub(crate) last_copies: Vec<(BlockId, Kept)>,
 }
 
 impl Cleanup {
@@ -72,7 +72,7 @@ impl Cleanup {
         steps.extend(tombstones.filter(|id| !is_old(id)).map(Step::MarkTombstone));
         steps.extend(plan.garbage.into_iter().filter(is_selected).map(Step::Delete));
         steps.extend(old_claims(view, rules));
-        let last_copies = plan.kept.iter().filter(|(_, why)| *why == Kept::LastCopy).map(|(id, _)| *id).collect();
+        let last_copies = plan.kept.into_iter().filter(|(_, why)| *why != Kept::ForCancellation).collect();
         Self { steps, incomplete: incomplete_results(view), last_copies }
     }
 }

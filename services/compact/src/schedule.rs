@@ -533,7 +533,10 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
             self.has_changed();
         }
         self.metrics.garbage_collection_duration.observe(start.elapsed().as_secs_f64());
-        let describe = |id: &BlockId| format!("block {id} is marked for deletion and {}", Kept::LastCopy);
+        let describe = |(id, why): &(BlockId, Kept)| match why {
+            Kept::WithoutMeta => format!("block {id} is {why}"),
+            _ => format!("block {id} is marked for deletion and {why}"),
+        };
         let kept: Vec<String> = found.last_copies.iter().map(describe).collect();
         kept.iter().for_each(|text| tracing::warn!("{text}"));
         self.status.note(|notes| notes.kept = kept);

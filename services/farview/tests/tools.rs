@@ -168,9 +168,28 @@ fn a_block_that_has_lost_its_meta_json_stays_until_it_is_marked() {
     let out = world.found(&["cleanup", "--delete-delay=0s"]);
     assert!(out.contains(&format!("{}: kept, because it may have lost its meta.json", ids[0])), "{out}");
     assert_eq!(folders.each_ref().map(|folder| folder.exists()), [true, false], "{out}");
+    let copy = format!("config={{type: FILESYSTEM, config: {{directory: {}}}}}", world.path("copy").display());
+    let backup = format!("--objstore-backup.{copy}");
+    let to = format!("--objstore-to.{copy}");
+    for command in [&["verify"][..], &["backup", &backup], &["replicate", &to, "--single-run"]] {
+        let (code, out, log) = world.run(command);
+        assert!(code == 1 && format!("{out}{log}").contains(&ids[0]), "{command:?}: {out}{log}");
+    }
     world.found(&["mark", "--marker=deletion-mark.json", "--details=given up", "--id", &ids[0]]);
     world.found(&["cleanup", "--delete-delay=0s"]);
     assert!(!folders[0].exists());
+}
+
+#[test]
+fn a_block_and_its_unmarked_input_do_not_count_as_an_overlap() {
+    let world = World::new();
+    let ids = world.upload();
+    let input = world.meta(&ids[0]);
+    world.change_meta(&ids[1], |meta| {
+        meta["minTime"] = input["minTime"].clone();
+        meta["compaction"]["sources"] = serde_json::json!(ids);
+    });
+    assert!(world.found(&["verify", "--issues=overlapped_blocks"]).ends_with("0 faults found\n"));
 }
 
 #[test]

@@ -81,6 +81,8 @@ pub(crate) struct Block {
     damage: Option<String>,
     has_all_files: bool,
     pub(crate) is_of_thanos_receiver: bool,
+    /// See [`Provenance::merged_by_thanos`].
+    pub(crate) merged_by_thanos: TimeRange,
     /// See [`Provenance::two_servers`].
     pub(crate) two_servers: MetricSet,
     /// The slot by which stores divide blocks.
@@ -129,6 +131,7 @@ impl Block {
             damage: block.damage().map(|damage| format!("{noun} {} is damaged{effect}: {damage}", meta.ulid)),
             has_all_files,
             two_servers,
+            merged_by_thanos: farview_block::inventory::provenance::merged_by_thanos(&meta),
             is_of_thanos_receiver: farview_block::inventory::provenance::is_of_thanos_receiver(&meta),
             series_len: known([stats.series_max_size, estimates.series, SERIES_LEN], MAX_SERIES_LEN),
             chunk_len: known([stats.chunk_max_size, estimates.chunk, CHUNK_LEN], MAX_CHUNK_LEN),

@@ -119,8 +119,7 @@ impl FingerprintSource for BucketInfo {
         let slots = self.shards.as_ref().map(|shards| shards.info().slots);
         let (set, status, served) = (self.blocks.load_full(), self.status.load_full(), self.limits.range());
         let unlisted = (status.synced == 0).then(|| "the bucket has not been listed yet".to_owned());
-        let missing = unlisted.or_else(|| status.missing_since(request.range.mint).pop());
-        if let Some(why) = missing.or_else(|| status.info_since(request.range.mint).map(|info| info.text)) {
+        if let Some(why) = unlisted.or_else(|| status.missing_since(request.range.mint).pop()) {
             return Err(StoreError::new(ErrorKind::Unavailable, why));
         }
         if set.has_other_slots() {

@@ -28,7 +28,7 @@ use farview_bootstrap::Process;
 use farview_config::TimeOrDuration;
 use farview_model::downsampled::Resolutions;
 use farview_model::rollup::{Covered, Role, is_internal};
-use farview_model::time::unix_millis;
+use farview_model::time::{rfc3339, unix_millis};
 use farview_model::{BudgetExceeded, ErrorKind, Matcher, Samples, Slots, TimeRange, TimeSet};
 use farview_proto::hintspb;
 use farview_series::ChunkSeries;
@@ -279,9 +279,6 @@ impl BucketStore {
         for why in plan.missing {
             missing(request.partial_response, &mut answer, StoreError::new(ErrorKind::Unavailable, why))?;
         }
-        if let Some(info) = self.status.load().info_since(request.range.mint).filter(|_| request.takes_infos) {
-            answer.warnings.add(info.to_string());
-        }
         let _permit = self.acquire_permit().await?;
         let lazy_config = self.limits.lazy_config;
         let range = self.limits.with_margin(request.range);
@@ -346,6 +343,17 @@ fn ranks(blocks: &[(Arc<Block>, Arc<[Matcher]>)], request: &SelectRequest) -> Ve
 fn two_servers(blocks: &[(Arc<Block>, Arc<[Matcher]>)], request: &SelectRequest) -> Option<Notice> {
     blocks.iter().find(|(block, matchers)| block.two_servers.may_match(matchers))?;
     Samples::two_servers_info(&request.hints.as_ref()?.func).map(Notice::info)
+}
+
+/// Returns the info about the times in `range` for which Thanos' compactor has merged the samples of these blocks with others.
+fn merged_by_thanos(blocks: &[(Arc<Block>, Arc<[Matcher]>)], range: TimeRange) -> Option<Notice> {
+    let all = blocks.iter().map(|(block, _)| block.merged_by_thanos).filter(|times| times.overlaps(range));
+    let times = all.reduce(TimeRange::union)?;
+    let [from, until] = [times.mint, times.maxt].map(rfc3339);
+    Some(Notice::info(format!(
+        "the compactor of Thanos has merged blocks of Farview's receivers between {from} and {until}; depending on its \
+         --deduplication flags, samples of these times are missing or doubled, and series are visible after their end"
+    )))
 }
 
 fn check_slots(set: &BlockSet, slots: Option<Slots>) -> Result<(), StoreError> {
@@ -419,8 +427,8 @@ impl Store for BucketStore {
         let coarser = self.within_limits(resolutions::coarser_times(plan.too_coarse, self.limits.lazy_config)).await?;
         let coarser = coarser.into_iter().chain(expired.coarser).reduce(either);
         let infos = coarser.map(|(range, resolution)| farview_storeapi::notice::coarser(range, resolution));
-        let without_meta = self.status.load().info_since(request.range.mint);
-        let infos = infos.into_iter().chain(two_servers(&plan.blocks, &request)).chain(without_meta).collect();
+        let merged = merged_by_thanos(&plan.blocks, request.range);
+        let infos = infos.into_iter().chain(two_servers(&plan.blocks, &request)).chain(merged).collect();
         self.metrics.series_blocks_queried.observe(plan.blocks.len() as f64);
         let budget = self.memory.budget.child("--store.limits.request-bytes", self.limits.bytes);
         let held = budget.reserve(BLOCK_COST * plan.blocks.len() as u64).map_err(budget_error)?;

@@ -7,7 +7,6 @@ use farview_block::{BlockId, BlockMeta, Fetched};
 use farview_model::time::rfc3339;
 use farview_model::{HashSelection, Labels};
 use farview_proto::thanos::info::HashShard;
-use farview_storeapi::{Notice, notice};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -35,8 +34,6 @@ pub(crate) struct Status {
     pub(crate) failed_until: Option<i64>,
     /// Blocks that cannot be served, with the reason as text.
     pub(crate) unreadable: Vec<(BlockId, String)>,
-    /// Blocks and roll-ups that may have lost their `meta.json`. They look like interrupted uploads, so answers have only an info.
-    pub(crate) without_meta: Vec<BlockId>,
     /// Everything that the listing has found.
     pub(crate) fetched: Arc<Fetched>,
     /// The external labels of all blocks in the bucket, and of those that roll-ups were made of.
@@ -102,13 +99,7 @@ impl Status {
     pub(crate) fn notices(&self) -> Vec<String> {
         let trouble = self.trouble().map(|why| format!("the bucket cannot be listed, new blocks are not found: {why}"));
         let unreadable = self.unreadable.iter().map(|(_, why)| why.clone());
-        let without_meta = self.without_meta.iter().map(|id| notice::no_meta(id).text);
-        trouble.into_iter().chain(unreadable).chain(without_meta).collect()
-    }
-
-    /// Returns the info about the newest block [without `meta.json`](Self::without_meta), if it may have samples from `mint` on, in ms.
-    pub(crate) fn info_since(&self, mint: i64) -> Option<Notice> {
-        self.without_meta.iter().max().filter(|id| id.time() >= mint).map(notice::no_meta)
+        trouble.into_iter().chain(unreadable).collect()
     }
 
     /// Returns messages about data that may be missing from a response whose range begins at `mint`, in ms. The times of an unreadable

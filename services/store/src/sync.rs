@@ -415,12 +415,11 @@ impl Syncer {
         let failed = fetched.failed.iter().filter(|(id, _)| !served.contains_key(id));
         let failed = failed.chain(rollup_metas.failed.iter().filter(|(id, _)| inventory.block(**id).is_none()));
         let failed = failed.map(|(id, why)| (*id, not_served(id, &format!(" yet: cannot read its meta.json: {why}"))));
-        let partial = fetched.partial.iter().chain(&rollup_metas.partial);
-        let without_meta =
-            partial.filter(|(id, objects)| objects.may_have_lost_meta(now) || self.vanished.contains_key(id));
+        let without_meta = fetched.without_meta(now).chain(rollup_metas.without_meta(now));
+        let advice = ": it has no meta.json; restore it, or mark it for deletion if it is an interrupted upload";
+        let without_meta = without_meta.map(|id| (id, not_served(id, advice)));
         let status = Status {
-            unreadable: corrupt.chain(failed).collect(),
-            without_meta: without_meta.map(|(id, _)| *id).collect(),
+            unreadable: corrupt.chain(failed).chain(without_meta).collect(),
             fetched: Arc::clone(fetched),
             streams,
             other_times,

@@ -439,19 +439,17 @@ async fn a_block_that_loses_its_meta_json_is_reported() {
     assert!(warnings(&stage).await.contains("1 blocks have vanished"), "its folder has the block");
 
     // A store that has never seen the block cannot tell it from an upload, which may still be running.
-    let mut new = Stage::start(&config, &flags).await;
+    let new = Stage::start(&config, &flags).await;
     let files = std::fs::read_dir(&folder).unwrap().chain(std::fs::read_dir(folder.join("chunks")).unwrap());
     for file in files {
         std::fs::File::open(file.unwrap().path()).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
     }
-    let text = farview_storeapi::notice::no_meta(id);
-    until("the store names the block", async || new.info().await.notices.contains(&text.text)).await;
+    let text = format!("block {id} is not served: it has no meta.json");
+    until("the store names the block", async || warnings(&new).await.contains(&text)).await;
     let strict = SelectRequest { partial_response: PartialResponse::Abort, ..everything() };
-    assert_eq!(new.select(&strict).await.unwrap().warnings, [""; 0], "Thanos would fail the query");
-    new.take_infos();
-    assert_eq!(new.select(&strict).await.unwrap().warnings, [text.to_string()]);
+    assert!(new.select(&strict).await.is_err());
     let names = new.label_names(&LabelsRequest::names(TimeRange::ALL, Vec::new())).await;
-    assert_eq!(Vec::from_iter(names.warnings.iter()), [&text.to_string()]);
+    assert!(names.warnings.iter().any(|warning| warning.contains(&text)));
 
     std::fs::rename(&saved, folder.join("meta.json")).unwrap();
     for stage in [stage, new] {

@@ -20,7 +20,6 @@ use tonic::transport::{Channel, Endpoint};
 /// A running store.
 pub(crate) struct Stage {
     pub(crate) channel: Channel,
-    endpoint: Endpoint,
     readiness: Readiness,
     registry: RootRegistry,
     http: SocketAddr,
@@ -68,22 +67,8 @@ impl Stage {
         let (grpc, http) = (app.servers.grpc_address().unwrap(), app.servers.http_address());
         let stop = CancellationToken::new();
         let run = tokio::spawn(app.run(stop.clone()));
-        let endpoint = Endpoint::from_shared(format!("http://{grpc}")).unwrap();
-        Self {
-            channel: endpoint.connect_lazy(),
-            endpoint,
-            readiness,
-            registry,
-            http,
-            data,
-            run,
-            stop: stop.drop_guard(),
-        }
-    }
-
-    /// Makes the following requests as a query service of Farview, which also gets infos.
-    pub(crate) fn take_infos(&mut self) {
-        self.channel = self.endpoint.clone().user_agent("farview/test").unwrap().connect_lazy();
+        let channel = Endpoint::from_shared(format!("http://{grpc}")).unwrap().connect_lazy();
+        Self { channel, readiness, registry, http, data, run, stop: stop.drop_guard() }
     }
 
     /// Stops the store and returns its data directory.

@@ -168,6 +168,9 @@ impl Tool for Backup {
                 ));
             }
         }
+        for id in source.without_meta(bucket.now()).into_iter().filter(|id| before.block(*id).is_none()) {
+            problems.push(format!("{id}: has no meta.json in the bucket; restore its times, or mark it for deletion if it is an interrupted upload"));
+        }
         let are_blocks_complete = problems.is_empty();
         if let Some(last) = states.times.last().filter(|_| !are_blocks_complete) {
             // The earlier blocks may have the only readable copy of the samples that are left out.
@@ -175,7 +178,7 @@ impl Tool for Backup {
         }
         if let Some(last) = states.times.last() {
             let count = count_gone(&states.read(*last).await?, &before, &source);
-            if count > 0 {
+            if count > 0 && are_blocks_complete {
                 writeln!(
                     out,
                     "{count} blocks of the previous state have expired or were removed, and no block replaces them"

@@ -227,8 +227,10 @@ impl Job {
         }
         blocks.sort_by_key(|(_, block)| (block.meta.min_time, block.meta.ulid));
         let mut failed = 0;
-        for (id, why) in source.blocks.corrupt.iter().chain(&source.blocks.failed) {
-            if flags.ids.is_empty() && target.block(*id).is_none() {
+        let unreadable = source.blocks.corrupt.iter().chain(&source.blocks.failed).map(|(id, why)| (*id, why.as_str()));
+        let without_meta = source.blocks.without_meta(self.from.now()).map(|id| (id, "it is missing"));
+        for (id, why) in Vec::from_iter(unreadable.chain(without_meta)) {
+            if flags.ids.is_empty() && target.block(id).is_none() {
                 tracing::error!(block = %id, why, "cannot copy a block whose meta.json cannot be read");
                 failed += 1;
             }

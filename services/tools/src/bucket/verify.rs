@@ -108,13 +108,12 @@ impl Tool for Verify {
             writeln!(out, "{id}: no such block")?;
             found += 1;
         }
-        let partial = inventory.blocks.partial.iter().chain(&inventory.rollups.partial);
-        for (id, objects) in partial.filter(|(_, objects)| self.ids.is_empty() && objects.deletion_mark.is_none()) {
-            found += usize::from(objects.may_have_lost_meta(bucket.now()));
+        for id in inventory.without_meta(bucket.now()).into_iter().filter(|_| self.ids.is_empty()) {
             writeln!(
                 out,
                 "{id}: has no meta.json; restore it, or mark it for deletion if it is an interrupted upload"
             )?;
+            found += 1;
         }
         let checked = self.selected(&inventory).filter(|entry| entry.block.is_some()).count();
         // Repairs are planned when all damage is known. Otherwise, the good one of two copies could be marked.
@@ -143,7 +142,9 @@ impl Tool for Verify {
             found += 1;
         }
         if self.issues.contains(&Issue::Overlapped) {
-            let series = self.selected(&inventory).filter(|entry| entry.kind == BlockKind::Series);
+            // The inputs of a compaction overlap its result. They have no marks in a backup.
+            let series =
+                self.selected(&inventory).filter(|entry| entry.kind == BlockKind::Series && entry.state.is_in_use());
             let blocks =
                 series.filter(|entry| !faults.contains_key(&entry.id)).filter_map(|entry| entry.block.as_ref());
             found += check_overlaps(&Vec::from_iter(blocks), out)?;

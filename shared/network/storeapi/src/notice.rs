@@ -112,7 +112,6 @@ impl Notice {
                 PARTS_OF_WRITES,
                 SHARED_JOURNAL,
                 LATE_BACKLOG,
-                NO_META,
             ]
             .iter()
             .any(|end| self.text.ends_with(end))
@@ -235,14 +234,6 @@ const NOT_SERVED: &str = " is not served";
 /// Returns the text about a block whose metadata a store cannot read. `rest` continues the sentence.
 pub fn not_served(block: impl std::fmt::Display, rest: &str) -> String {
     format!("block {block}{NOT_SERVED}{rest}")
-}
-
-const NO_META: &str =
-    ": it has an index, but no meta.json; restore it, or mark it for deletion if it is an interrupted upload";
-
-/// Describes a block that has lost its `meta.json`, or whose upload has ended just before it.
-pub fn no_meta(block: impl std::fmt::Display) -> Notice {
-    Notice::info(not_served(block, NO_META))
 }
 
 /// Returns whether a text has one of [`not_served`]. Such a block may have any labels and times.

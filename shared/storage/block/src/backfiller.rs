@@ -81,7 +81,8 @@ impl Backfiller {
     ) -> BoxFuture<'a, Result<BlockId, BlockError>> {
         async move {
             let now = self.bucket.now();
-            let id = BlockId::generate_at(now);
+            let id =
+                sources.first().map_or_else(|| BlockId::generate_at(now), |source| BlockId::generate_for(*source, now));
             let component = self.component.clone();
             let mut meta = BlockMeta::new(id, summary.range, stats_of(&summary), &self.external, component, Vec::new());
             let thanos = meta.thanos.get_or_insert_default();

@@ -1,6 +1,6 @@
 //! Finds the blocks of a bucket and reads their metadata.
 
-use crate::lineage::LabelMap;
+use crate::lineage::{LabelMap, is_live, sources};
 use crate::{BlockError, BlockId, BlockMeta, BlockObjects, DeletionMark, Listing, MarkReason, list};
 use farview_localblock::{MAX_META_BYTES, Shared};
 use farview_objstore::{Bucket, Object};
@@ -83,6 +83,19 @@ pub struct Fetched {
     pub failed: BTreeMap<BlockId, String>,
     /// Whether only the folders were listed: see [`MetaFetcher::refresh`].
     pub may_be_outdated: bool,
+}
+
+impl Fetched {
+    /// Returns the folders that may be blocks which have lost their `meta.json`, and whose samples no raw block is known to have. Uploads that
+    /// have ended just before this file look the same. `now` is in ms.
+    pub fn without_meta(&self, now: i64) -> impl Iterator<Item = BlockId> {
+        let has_copy = |id: BlockId| {
+            let mut raw = self.blocks.values().filter(|block| block.meta.resolution() == 0 && is_live(block));
+            raw.any(|block| sources(&block.meta).iter().any(|source| id.is_for(*source)) && block.is_intact())
+        };
+        let partial = self.partial.iter().filter(move |(_, objects)| objects.may_have_lost_meta(now));
+        partial.map(|(id, _)| *id).filter(move |id| !has_copy(*id))
+    }
 }
 
 /// Finds the blocks of a bucket with one listing. Reads only metadata that is new or has changed.

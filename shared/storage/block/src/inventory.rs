@@ -41,7 +41,7 @@ use farview_objstore::Bucket;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Number of `meta.json` files that are read at the same time.
@@ -145,6 +145,11 @@ impl Inventory {
             BlockKind::Series => &self.blocks,
             BlockKind::Rollup => &self.rollups,
         }
+    }
+
+    /// Returns the blocks and roll-ups [without `meta.json`](Fetched::without_meta). `now` is in ms.
+    pub fn without_meta(&self, now: i64) -> BTreeSet<BlockId> {
+        self.blocks.without_meta(now).chain(self.rollups.without_meta(now)).collect()
     }
 
     /// Returns all blocks and roll-ups, sorted by ID.

@@ -43,13 +43,14 @@ impl BlockObjects {
         self.files.values().sum()
     }
 
-    /// Returns whether it has an index, but neither `meta.json` nor a deletion mark. Uploads write `meta.json` right after the index.
+    /// Returns whether it has chunks and an index, but neither `meta.json` nor a deletion mark. Uploads write `meta.json` right after the index.
     pub fn lacks_only_meta(&self) -> bool {
-        self.meta.is_none() && self.deletion_mark.is_none() && self.files.contains_key("index")
+        let has_data = || self.files.contains_key("index") && self.files.keys().any(|path| path.starts_with("chunks/"));
+        self.meta.is_none() && self.deletion_mark.is_none() && has_data()
     }
 
     /// Returns whether it [lacks only `meta.json`](Self::lacks_only_meta) for longer than a running upload does. `now` is in ms.
-    pub fn may_have_lost_meta(&self, now: i64) -> bool {
+    pub(crate) fn may_have_lost_meta(&self, now: i64) -> bool {
         self.lacks_only_meta() && now - self.modified > META_WITHIN
     }
 }

@@ -99,7 +99,8 @@ impl BucketBlocks {
             summary.range
         };
         let (now, component) = (self.bucket.now(), Source(self.component.to_owned()));
-        let mut meta = BlockMeta::new(BlockId::generate_at(now), range, stats, external, component, Vec::new());
+        let mut meta =
+            BlockMeta::new(BlockId::generate_for(source, now), range, stats, external, component, Vec::new());
         if let Some(thanos) = &mut meta.thanos {
             thanos.set_files(files);
             thanos.upload_time = Some(rfc3339(now));

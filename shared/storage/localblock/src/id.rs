@@ -25,6 +25,17 @@ impl BlockId {
         Self::from_parts(time, Ulid::generate().random())
     }
 
+    /// Like [`Self::generate_at`], for a block with a source that is derived from its content. Its random part ends like that of the source.
+    /// So an interrupted upload can be told from a block that has lost its `meta.json`, once another attempt has succeeded.
+    pub fn generate_for(source: Self, time: i64) -> Self {
+        Self::from_parts(time, Ulid::generate().random() << 64 | u128::from(source.0.random() as u64))
+    }
+
+    /// Returns whether this ID is that of a source, or was [generated for it](Self::generate_for).
+    pub fn is_for(self, source: Self) -> bool {
+        self.0.random() as u64 == source.0.random() as u64
+    }
+
     /// Returns the ID with this creation time (ms since the epoch) and this random part, of which the lowest 80 bits count.
     pub fn from_parts(time: i64, random: u128) -> Self {
         Self(Ulid::from_parts(u64::try_from(time).unwrap_or_default(), random))

@@ -6,12 +6,12 @@ use super::state::has_lost_series;
 use super::{BlockKind, BlockState, Entry, Holders, Inventory};
 use crate::deletions::Changes;
 use crate::lineage::{is_live, sources};
-use crate::{BlockId, BlockMeta, BlockObjects, MarkReason};
+use crate::{BlockId, BlockMeta, BlockObjects, FetchedBlock, MarkReason};
 use farview_model::time::rfc3339;
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// Age in ms after which a block without `meta.json` and index counts as an aborted upload (Thanos' `PartialUploadThresholdAge`).
+/// Age in ms after which a block without `meta.json` counts as an aborted upload (Thanos' `PartialUploadThresholdAge`).
 pub const MAX_UPLOAD_DURATION: i64 = 2 * 86_400_000;
 /// Time for which a tombstone must stay in the bucket, in ms.
 pub const TOMBSTONE_LIFETIME: i64 = 30 * 86_400_000;
@@ -35,7 +35,7 @@ pub enum Reason {
     Marked(i64),
     /// It has a deletion mark, and no `meta.json` any more.
     InterruptedDeletion,
-    /// It has neither `meta.json` nor an index, and was last written at this time.
+    /// It has no `meta.json`, and was last written at this time. It lacks other files too, or another block has its samples.
     AbandonedUpload(i64),
     /// It is a tombstone that was written at this time.
     OldTombstone(i64),
@@ -65,17 +65,22 @@ pub enum Kept {
     LastCopy,
     /// A deletion of series has replaced it, and can still be cancelled.
     ForCancellation,
-    /// It [lacks only `meta.json`](BlockObjects::lacks_only_meta). A block that has lost this file looks like an upload that has ended before it.
+    /// It may be a block [without `meta.json`](crate::Fetched::without_meta).
     WithoutMeta,
+    /// It has expired, and this block without `meta.json` may have been made from it.
+    ForLostMeta(BlockId),
 }
 
 impl fmt::Display for Kept {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::LastCopy => "kept, because no complete block contains its data",
-            Self::ForCancellation => "kept while a deletion of series can be cancelled",
-            Self::WithoutMeta => "kept, because it may have lost its meta.json; restore it, or mark it for deletion",
-        })
+        match self {
+            Self::LastCopy => f.write_str("kept, because no complete block contains its data"),
+            Self::ForCancellation => f.write_str("kept while a deletion of series can be cancelled"),
+            Self::WithoutMeta => {
+                f.write_str("kept, because it may have lost its meta.json; restore it, or mark it for deletion")
+            }
+            Self::ForLostMeta(id) => write!(f, "kept, because {id} has no meta.json and may have been made from it"),
+        }
     }
 }
 
@@ -105,12 +110,18 @@ impl Inventory {
     /// Returns the garbage among the blocks of one kind.
     pub fn garbage(&self, kind: BlockKind, policy: Policy<'_>) -> Plan {
         let reversible = Changes::of(self.deletions.reversible(), self).needed_to_cancel();
+        let without_meta = self.without_meta(policy.now);
         let mut plan = Plan::default();
         for entry in self.entries().filter(|entry| entry.kind == kind) {
-            match self.judge(entry, policy) {
-                Some(Ok(Reason::Marked(_))) if reversible.contains(&entry.id) => {
-                    plan.kept.push((entry.id, Kept::ForCancellation));
-                }
+            let objection = |reason: Reason| match reason {
+                Reason::Marked(_) if reversible.contains(&entry.id) => Some(Kept::ForCancellation),
+                Reason::Marked(_) => lost_successor(entry.block.as_ref()?, &without_meta).map(Kept::ForLostMeta),
+                _ => without_meta.contains(&entry.id).then_some(Kept::WithoutMeta),
+            };
+            match self
+                .judge(entry, policy)
+                .map(|verdict| verdict.and_then(|reason| objection(reason).map_or(Ok(reason), Err)))
+            {
                 Some(Ok(reason)) => plan.garbage.push(Garbage { id: entry.id, kind, reason }),
                 Some(Err(kept)) => plan.kept.push((entry.id, kept)),
                 None => {}
@@ -164,7 +175,7 @@ impl Inventory {
 
     fn judge(&self, entry: &Entry, policy: Policy<'_>) -> Option<Result<Reason, Kept>> {
         let Some(block) = &entry.block else {
-            return judge_partial(self.listing(entry.kind).partial.get(&entry.id)?, policy);
+            return judge_partial(self.listing(entry.kind).partial.get(&entry.id)?, policy).map(Ok);
         };
         if entry.state == BlockState::Tombstone {
             let written = block.objects.meta.as_ref()?.modified;
@@ -193,23 +204,25 @@ impl Inventory {
     }
 }
 
-fn judge_partial(objects: &BlockObjects, policy: Policy<'_>) -> Option<Result<Reason, Kept>> {
+fn judge_partial(objects: &BlockObjects, policy: Policy<'_>) -> Option<Reason> {
     if objects.deletion_mark.as_ref().is_some_and(|mark| policy.now - mark.modified >= policy.delete_delay) {
-        return Some(Ok(Reason::InterruptedDeletion));
+        return Some(Reason::InterruptedDeletion);
     }
     let is_old = policy.now - objects.modified > MAX_UPLOAD_DURATION.max(policy.consistency_delay);
-    let verdict = match objects.lacks_only_meta() {
-        true => Err(Kept::WithoutMeta),
-        false => Ok(Reason::AbandonedUpload(objects.modified)),
-    };
-    (is_old && objects.deletion_mark.is_none()).then_some(verdict)
+    (is_old && objects.deletion_mark.is_none()).then_some(Reason::AbandonedUpload(objects.modified))
+}
+
+/// Returns one of the blocks `without_meta` that may have the downsampled data or the roll-up of an expired block.
+fn lost_successor(block: &FetchedBlock, without_meta: &BTreeSet<BlockId>) -> Option<BlockId> {
+    let marked = block.marked_at().filter(|_| block.objects.mark_reason == Some(MarkReason::Expired))?;
+    // A mark has whole seconds.
+    without_meta.iter().copied().find(|id| (block.meta.min_time..marked.saturating_add(1_000)).contains(&id.time()))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{block, damaged, extended, id, listing, marked};
+    use super::super::testing::{block, coarse, damaged, extended, id, listing, marked};
     use super::*;
-    use crate::FetchedBlock;
     use serde_json::json;
 
     const DAY: i64 = 86_400_000;
@@ -245,6 +258,37 @@ mod tests {
         let broken = inventory([input(), damaged(block(3, &[1, 2]))]);
         assert_eq!(reasons(&broken, DAY, false), []);
         assert_eq!(reasons(&broken, DAY, true), [Reason::Marked(0)]);
+    }
+
+    /// Adds a folder that lacks only `meta.json`.
+    fn beside_folder(blocks: impl IntoIterator<Item = FetchedBlock>, id: BlockId) -> Inventory {
+        let files = [("index".into(), 1), ("chunks/000001".into(), 1)].into_iter().collect();
+        let mut fetched = listing(blocks);
+        fetched.partial.insert(id, BlockObjects { files, ..BlockObjects::default() }.into());
+        Inventory::new(Default::default(), fetched.into(), Default::default())
+    }
+
+    #[test]
+    fn an_upload_without_meta_json_is_garbage_only_if_a_raw_block_has_its_source() {
+        let attempt = BlockId::generate_for(id(1), 500);
+        for (other, is_garbage) in [
+            (block(3, &[1, 2]), true),
+            (block(3, &[2]), false),
+            (damaged(block(3, &[1])), false),
+            (coarse(3, &[1], 300_000), false),
+        ] {
+            let inventory = beside_folder([other], attempt);
+            assert_eq!(reasons(&inventory, 3 * DAY, false) == [Reason::AbandonedUpload(0)], is_garbage);
+            assert_eq!(inventory.without_meta(3 * DAY).is_empty(), is_garbage);
+        }
+    }
+
+    #[test]
+    fn an_expired_block_stays_while_its_successor_may_have_lost_its_meta_json() {
+        for (created, expected) in [(500, 0), (5, 1), (DAY, 1)] {
+            let inventory = beside_folder([marked(block(1, &[1]), MarkReason::Expired)], BlockId::generate_at(created));
+            assert_eq!(reasons(&inventory, 3 * DAY, true).len(), expected, "{created}");
+        }
     }
 
     #[test]

@@ -4,11 +4,14 @@ use super::metric_set::MetricSet;
 use crate::lineage::edits;
 use crate::rollups::description::Description;
 use crate::{BlockId, BlockMeta};
-use farview_model::TENANT_LABEL;
+use farview_model::{TENANT_LABEL, TimeRange};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
+
+/// The time of which a receiver makes a block, in ms.
+const WINDOW: i64 = 2 * 3_600_000;
 
 /// The extension `farview` in the section `thanos` of `meta.json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -44,6 +47,10 @@ pub struct Provenance {
     /// Whether receivers of Thanos have stored some of its samples.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "std::ops::Not::not")]
     pub thanos_receiver: bool,
+    /// The first and the last time for which Thanos' compactor has merged a block of Farview's receivers with another one, in ms. Its
+    /// deduplication takes shares for replicas, and its default function doubles the samples of a pair.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    pub merged_by_thanos: Option<(i64, i64)>,
     /// The metrics for which a merge has united the samples of receivers that take turns. Two servers may have written these instead.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "MetricSet::is_empty")]
     pub two_servers: MetricSet,
@@ -133,6 +140,8 @@ impl Provenance {
             thanos_receiver: inputs.iter().any(|meta| is_of_thanos_receiver(meta)),
             ..Self::default()
         };
+        let merged = inputs.iter().map(|meta| merged_by_thanos(meta)).filter(|times| !times.is_empty());
+        new.merged_by_thanos = merged.reduce(TimeRange::union).map(|times| (times.mint, times.maxt));
         new.two_servers.extend(all.iter().flat_map(|input| input.two_servers.clone()));
         let first = all.into_iter().next().unwrap_or_default();
         match operation {
@@ -192,6 +201,24 @@ pub fn is_of_thanos_receiver(meta: &BlockMeta) -> bool {
     provenance.thanos_receiver || provenance.result != Some(meta.ulid) && thanos.labels.contains_key(TENANT_LABEL)
 }
 
+/// Returns the times of [`Provenance::merged_by_thanos`], also for a block that Thanos' compactor has made.
+///
+/// The source of a block of Farview's receivers has the start of its window as its time. Two of them for one window are those of a pair of
+/// senders. That of a receiver of Thanos was created after its samples.
+pub fn merged_by_thanos(meta: &BlockMeta) -> TimeRange {
+    let provenance = Provenance::of(meta);
+    let stored = provenance.merged_by_thanos.map(|(mint, maxt)| TimeRange::new(mint, maxt));
+    let is_of_thanos = provenance.result != Some(meta.ulid)
+        && meta.thanos.as_ref().is_some_and(|own| own.source.0 == "compactor" && own.labels.contains_key(TENANT_LABEL));
+    let times = meta.compaction.sources.iter().filter(|_| is_of_thanos).map(|source| source.time());
+    let (mut windows, others): (Vec<i64>, Vec<_>) = times.partition(|time| time % WINDOW == 0);
+    windows.sort_unstable();
+    let last_of_thanos = others.into_iter().max();
+    let merged = windows.chunk_by(|a, b| a == b).filter(|same| same.len() > 1 || Some(same[0]) <= last_of_thanos);
+    let merged = merged.map(|same| TimeRange::new(same[0], same[0] + WINDOW - 1));
+    merged.chain(stored).reduce(TimeRange::union).unwrap_or(TimeRange::EMPTY)
+}
+
 /// Returns whether the block is a roll-up.
 pub fn is_rollup(meta: &BlockMeta) -> bool {
     has_field(meta, "rollup")
@@ -221,6 +248,30 @@ mod tests {
         };
         let all = [&thanos, &merged(&[&merged(&[&thanos, &farview])]), &farview, &merged(&[&farview])];
         assert_eq!(all.map(is_of_thanos_receiver), [true, true, false, false]);
+    }
+
+    #[test]
+    fn the_times_that_the_compactor_of_thanos_has_merged_are_known_after_further_compactions() {
+        let first = TimeRange::new(WINDOW, 2 * WINDOW - 1);
+        for (times, expected) in [
+            (&[WINDOW + 5, WINDOW, 2 * WINDOW][..], first),
+            (&[WINDOW, WINDOW, 2 * WINDOW], first),
+            (&[WINDOW - 5, WINDOW, 2 * WINDOW], TimeRange::EMPTY),
+            (&[5, 5, WINDOW + 5], TimeRange::EMPTY),
+        ] {
+            let mut meta = BlockMeta::clone(&block(3, &[]).meta);
+            meta.compaction.sources = times.iter().map(|time| BlockId::generate_at(*time)).collect();
+            let thanos = meta.thanos.get_or_insert_default();
+            thanos.source.0 = "compactor".to_owned();
+            thanos.labels = crate::lineage::LabelMap::from([(TENANT_LABEL.to_owned(), "a".to_owned())]).into();
+            let result_of = |inputs: &[&BlockMeta]| {
+                let mut result = meta.clone();
+                Provenance::derive(id(3), inputs, Operation::Merge).store(&mut result);
+                result
+            };
+            let all = [&meta, &result_of(&[&meta]), &result_of(&[])];
+            assert_eq!(all.map(merged_by_thanos), [expected, expected, TimeRange::EMPTY], "{times:?}");
+        }
     }
 
     #[test]
