@@ -214,9 +214,8 @@ fn judge_partial(objects: &BlockObjects, policy: Policy<'_>) -> Option<Reason> {
 
 /// Returns one of the blocks `without_meta` that may have the downsampled data or the roll-up of an expired block.
 fn lost_successor(block: &FetchedBlock, without_meta: &BTreeSet<BlockId>) -> Option<BlockId> {
-    let marked = block.marked_at().filter(|_| block.objects.mark_reason == Some(MarkReason::Expired))?;
-    // A mark has whole seconds.
-    without_meta.iter().copied().find(|id| (block.meta.min_time..marked.saturating_add(1_000)).contains(&id.time()))
+    let has_expired = block.objects.mark_reason == Some(MarkReason::Expired);
+    without_meta.last().copied().filter(|id| has_expired && id.time() >= block.meta.min_time)
 }
 
 #[cfg(test)]
@@ -285,7 +284,7 @@ mod tests {
 
     #[test]
     fn an_expired_block_stays_while_its_successor_may_have_lost_its_meta_json() {
-        for (created, expected) in [(500, 0), (5, 1), (DAY, 1)] {
+        for (created, expected) in [(5, 1), (500, 0), (DAY, 0)] {
             let inventory = beside_folder([marked(block(1, &[1]), MarkReason::Expired)], BlockId::generate_at(created));
             assert_eq!(reasons(&inventory, 3 * DAY, true).len(), expected, "{created}");
         }
