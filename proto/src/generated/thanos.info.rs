@@ -212,6 +212,9 @@ pub struct FarviewSender {
     /// For each gap that a silent replica may fill: its first and its last time.
     #[prost(int64, repeated, tag = "13")]
     pub awaited_gaps: ::prost::alloc::vec::Vec<i64>,
+    /// The first time at which only a silent replica may have scraped a target.
+    #[prost(int64, optional, tag = "14")]
+    pub unanswered_since: ::core::option::Option<i64>,
 }
 /// A selector of a rule.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -241,7 +241,7 @@ impl Ledger {
         self.absent.extend(before.into_values().map(|(record, _)| record));
         self.date_rules(&arrived);
         self.notice_return(&arrived, now);
-        self.notice_abandoned(&arrived, now);
+        self.notice_abandoned(now);
         self.settle(arrived, now);
     }
 

@@ -5,7 +5,8 @@
 //! request have reached the present.
 //!
 //! Both are read from the series in memory, so it does not matter which member gets the requests. Each member announces what its own slots
-//! show, and the query services put that together. [`outage`] follows the other series of a sender that is late.
+//! show, and the query services put that together. [`outage`] follows the other series of a sender that is late, and
+//! [`twins`] looks at a pair with one silent agent.
 
 mod clocks;
 mod gaps;
@@ -16,6 +17,7 @@ mod rulers;
 mod scrapes;
 mod targets;
 mod times;
+mod twins;
 
 use crate::config::TenantFlags;
 use clocks::FastClocks;
@@ -29,7 +31,8 @@ use outage::{Interrupted, LastSamples, Outage};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use targets::{Key, ScrapeSeries, Target, Targets};
-use times::{DROPPED_AFTER, MIN_PAUSE};
+use times::{DROPPED_AFTER, MIN_PAUSE, QUEUE_SPREAD};
+use twins::Unanswered;
 
 /// A sender has caught up if its samples are at most this much older than they were before the refusal, in ms.
 const CAUGHT_UP_WITHIN: i64 = 5_000;
@@ -195,7 +198,10 @@ impl Deliveries {
         let senders = targets.iter().take(MAX_SENDERS).map(|(key, all)| (key.clone(), named(key, describe(key, all))));
         let mut senders = BTreeMap::from_iter(senders);
         self.follow_outages(&targets, &mut senders, slots, now);
-        senders.iter().for_each(|(key, info)| self.late.update(&info.name, &targets[key], now));
+        for (key, info) in &mut senders {
+            self.late.update(&info.name, &targets[key], now);
+            self.follow_twin(info, &targets[key], now);
+        }
         let mut backlogs = self.backlogs.lock();
         backlogs.retain(|_, backlog| backlog.update(head, now));
         for (labels, backlog) in backlogs.iter() {
@@ -211,6 +217,17 @@ impl Deliveries {
         let results = Vec::from_iter(results);
         results.iter().for_each(|info| self.late.note_result(info.labels.metric_name(), None));
         *self.announced.lock() = (senders.into_values().chain(results).collect(), slots);
+    }
+
+    /// Announces the scrapes that only a silent twin of a sender may have, and watches for their arrival.
+    fn follow_twin(&self, info: &mut SenderInfo, targets: &[Target<'_>], now: i64) {
+        let Some(unanswered) = Unanswered::of(targets) else { return };
+        info.awaited_gaps = unanswered.awaited.iter().collect();
+        info.unanswered_since = unanswered.since();
+        // The scrapes of the running agent must not count as a late backlog.
+        let failure =
+            unanswered.first_failure.filter(|failure| info.last_scrape > Some(failure.around.1 + QUEUE_SPREAD));
+        self.late.watch(info, Vec::from_iter(failure), targets, now);
     }
 
     /// Lets a sender count for all tenants if these are split. The other series of a target need not have the tenant of its `up`. Only the
@@ -929,6 +946,40 @@ mod tests {
     }
 
     #[test]
+    fn failed_scrapes_beside_a_silent_twin_are_reported_and_so_is_its_backlog() {
+        for (failing, is_awaited) in [(31..=35, true), (38..=40, false)] {
+            for (resumed, late) in [(31, vec![[failing.start() - 1, 50]]), (50, vec![])] {
+                let head = Head::new(0);
+                let deliveries = deliveries();
+                add_series(&head, ["a", "west", "up", "shop"], minutes(0..=30), 1.0);
+                for minute in 0..=50 {
+                    let value = if failing.contains(&minute) { 0.0 } else { 1.0 };
+                    add_series(&head, ["b", "west", "up", "shop"], [minute * MINUTE], value);
+                }
+                let info = announced(&deliveries, &head, 50 * MINUTE).unwrap();
+                assert_eq!(info.unanswered_since, Some(failing.start() * MINUTE - 1));
+                assert_eq!(
+                    info.awaited_gaps,
+                    Vec::from_iter(is_awaited.then(|| TimeRange::new(31 * MINUTE, 36 * MINUTE)))
+                );
+                add_series(&head, ["a", "west", "up", "shop"], minutes(resumed..=50), 1.0);
+                let info = announced(&deliveries, &head, 50 * MINUTE).unwrap();
+                assert!(info.unanswered_since.is_none() && info.awaited_gaps.is_empty(), "{info:?}");
+                assert_eq!(late_minutes(&deliveries), late);
+            }
+        }
+    }
+
+    #[test]
+    fn a_gap_is_awaited_beside_a_silent_twin_if_the_other_agent_returns_with_another_name() {
+        let head = Head::new(0);
+        for (replica, scrapes) in [("a", 0..=20), ("b", 0..=30), ("c", 34..=40)] {
+            add_series(&head, [replica, "west", "up", "shop"], minutes(scrapes), 1.0);
+        }
+        assert_eq!(first_sender(&head, 40).awaited_gaps, [TimeRange::new(30 * MINUTE + 1, 34 * MINUTE - 1)]);
+    }
+
+    #[test]
     fn a_metric_that_a_whole_job_lacks_is_dropped_by_relabelling() {
         let stuck = Some(20 * MINUTE);
         for (count, other_job, expected) in [(4, "shop", None), (4, "node", stuck), (3, "shop", stuck)] {
@@ -937,7 +988,10 @@ mod tests {
             for (job, instance, last) in stopped.chain([(other_job, "e", 40)]) {
                 for (metric, last) in [("up", 40), ("scrape_series_added", last)] {
                     let labels = Labels::from_pairs([(METRIC_NAME, metric), ("instance", instance), ("job", job)]);
-                    add_labels(&head, "a", &labels, minutes(0..=last), 1.0);
+                    for (cluster, last) in [("east", last), ("west", 40)] {
+                        let labels = labels.with(&Labels::from_pairs([("cluster", cluster)]));
+                        add_labels(&head, "a", &labels, minutes(0..=last), 1.0);
+                    }
                 }
             }
             assert_eq!(first_sender(&head, 40).backlog_after, expected);

@@ -62,7 +62,9 @@ impl Ledger {
                 info.senders.iter().filter(|other| other.name == name).flat_map(|other| &other.late_backlogs);
             stored.any(|stored| stored.union(*times) == *stored)
         };
-        let mut all = Vec::from_iter(self.returned_senders().chain(self.returned_endpoints()));
+        // These include the endpoints of the query services below this one.
+        let endpoints = self.late_backlogs.iter().filter(|info| SenderInfo::address_in(&info.name).is_some());
+        let mut all = Vec::from_iter(self.returned_senders().chain(endpoints.cloned()));
         all.retain(|sender| !sender.late_backlogs.iter().all(|times| is_stored(&sender.name, times)));
         if info.senders.iter().all(|sender| sender.late_backlogs.is_empty()) {
             return all;
@@ -155,7 +157,7 @@ impl Ledger {
         // Rulers announce their waiting results as senders with a metric name.
         let senders =
             self.senders.values().map(|other| &other.labels).filter(|labels| labels.get(METRIC_NAME).is_none());
-        let sidecars = self.records().filter(|record| record.role() == Role::Sidecar);
+        let sidecars = self.records().filter(|record| matches!(record.role(), Role::Sidecar | Role::Query));
         let mut rulers = self.records().flat_map(|record| &record.rules).map(|rules| &rules.labels);
         rulers.any(is_selected) || !senders.chain(sidecars.flat_map(|record| record.data.keys())).any(is_selected)
     }

@@ -10,7 +10,7 @@
 
 use super::coverage::Announcements;
 use super::exchange::{DECLARATIONS_FOR, NOTICE_TIME};
-use super::record::CLOCK_TOLERANCE;
+use super::record::{CLOCK_TOLERANCE, Record, is_open};
 use super::{Api, EndpointCriteria, Ledger, Missing, elapsed, without};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
@@ -71,21 +71,19 @@ impl Ledger {
         self.abandoned.truncate(MAX_ENTRIES);
     }
 
-    /// Looks for abandoned data in the endpoints at the addresses that have just become available.
-    pub(super) fn notice_abandoned(&mut self, arrived: &[String], now: SystemTime) {
+    /// Looks for abandoned data in the available endpoints. A query service can return before its sidecars.
+    pub(super) fn notice_abandoned(&mut self, now: SystemTime) {
         let now = unix_millis(now);
-        for (record, _) in arrived.iter().filter_map(|address| self.present.get(address)) {
-            // The other shards of a bucket have the same labels.
-            let may_be_same = |one: &&mut Abandoned| {
-                one.returned.is_none()
-                    && one.component == record.component
-                    && (!record.is_store() || one.address == record.address)
+        for one in self.abandoned.iter_mut().filter(|one| one.returned.is_none()) {
+            let labels = Labels::from_pairs(&one.labels);
+            let held = |(record, _): &(Record, _)| {
+                let held = *record.data.get(&labels).filter(|_| record.component == one.component)?;
+                // The other shards of a bucket have the same labels.
+                (if record.is_store() { record.address == one.address } else { is_open(held) }).then_some(held)
             };
-            for one in self.abandoned.iter_mut().filter(may_be_same) {
-                if let Some(held) = record.data.get(&Labels::from_pairs(&one.labels)) {
-                    one.since = one.since.max(held.mint);
-                    one.returned = Some(if held.mint < now - CLOCK_TOLERANCE { now } else { one.since });
-                }
+            if let Some(held) = self.present.values().find_map(held) {
+                one.since = one.since.max(held.mint);
+                one.returned = Some(if held.mint < now - CLOCK_TOLERANCE { now } else { one.since });
             }
         }
     }

@@ -55,6 +55,9 @@ pub(super) struct Sender {
     /// See [`SenderInfo::awaited_gaps`].
     #[serde(skip)]
     awaited_gaps: TimeSet,
+    /// See [`SenderInfo::unanswered_since`].
+    #[serde(skip)]
+    unanswered_since: Option<i64>,
     /// The start of the current minute, and the shortest ages of its last scrape in the last three minutes. The current one is the last.
     #[serde(skip)]
     ages: Option<(i64, [i64; 3])>,
@@ -81,6 +84,7 @@ impl Sender {
         self.backlog_after = announced.iter().filter_map(|info| info.backlog_after).min();
         self.is_backlog_new = announced.iter().all(|info| info.is_backlog_new || info.backlog_after.is_none());
         self.awaited_gaps = announced.iter().flat_map(|info| &info.awaited_gaps).copied().collect();
+        self.unanswered_since = announced.iter().filter_map(|info| info.unanswered_since).min();
         let last_scrape = announced.iter().filter_map(|info| info.last_scrape).max();
         let last_end = announced.iter().filter_map(|info| info.last_end).max();
         let interval = announced.iter().map(|info| info.interval).filter(|interval| *interval > 0).min();
@@ -170,6 +174,15 @@ impl Sender {
         Some(Outstanding { arrived: gap.mint, until: until(&gap), problem })
     }
 
+    /// Returns the samples that only a silent agent may have, unless the whole sender is behind.
+    fn unanswered(&self, gone: Option<i64>, now: i64) -> Option<Outstanding> {
+        // A gap after the time `gone` can stop rules again.
+        let gaps = self.awaited_gaps.iter().map(|gap| gap.mint);
+        let arrived = self.unanswered_since.into_iter().chain(gaps).find(|time| Some(*time) > gone)?;
+        let problem = "one of its agents is silent, and the others have missed or failed scrapes since then".to_owned();
+        self.behind(gone, now).is_none().then_some(Outstanding { arrived, until: i64::MAX, problem })
+    }
+
     /// Returns the same as [`Self::behind`] for a delay that is unusual, but too short for a warning.
     fn delayed(&self, gone: Option<i64>, now: i64) -> Option<Outstanding> {
         let progress = self.backlog(gone).or_else(|| self.is_delayed.then(|| self.last_arrival())?);
@@ -245,7 +258,10 @@ impl Ledger {
     /// Returns the senders whose outstanding samples may match a request.
     pub(crate) fn late_senders(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Vec<Missing> {
         let now = unix_millis(now);
-        self.senders_with(criteria, now, |sender, gone| sender.behind(gone, now))
+        let mut all = self.senders_with(criteria, now, |sender, gone| sender.behind(gone, now));
+        let of_twins = self.senders_with(criteria, now, |sender, gone| sender.unanswered(gone, now));
+        all.extend(of_twins.into_iter().map(|missing| Missing { replica_answers: true, ..missing }));
+        all
     }
 
     /// Returns the other senders that may match a request and have an unusual delay, or a gap that a silent agent may fill.
@@ -462,8 +478,12 @@ mod tests {
         };
         let ranges = [(0, 45), (40, 100), (55, 65), (71, 71), (75, 100)];
         assert_eq!(ranges.map(|range| count(&ledger, range)), [0, 1, 0, 1, 0]);
+        let listed = |ledger: &Ledger| {
+            Vec::from_iter(ledger.late_senders(&EndpointCriteria::ALL, at(100)).iter().map(|one| one.replica_answers))
+        };
+        assert_eq!(listed(&ledger), [true]);
         ledger.forget("west", at(100)).unwrap();
-        assert_eq!(count(&ledger, (40, 100)), 0);
+        assert_eq!((count(&ledger, (40, 100)), listed(&ledger).len()), (0, 0));
     }
 
     #[test]

@@ -1245,3 +1245,22 @@ fn a_query_service_that_announces_all_times_does_not_take_over_the_history_of_an
     let range = TimeRange::new(START - 20 * DAY, START - 10 * DAY);
     assert_eq!(service.missing(EndpointCriteria { range, ..EndpointCriteria::ALL }).len(), 1);
 }
+
+#[test]
+fn a_query_service_that_was_declared_gone_can_return_before_its_sidecar() {
+    let cluster = |address: &str, sets: &[&str]| up(address, info("query", sets, START - DAY, i64::MAX));
+    let mut service = Service::new();
+    service.set("clusters", [cluster("a:1", &["west"]), cluster("b:1", &["east"])]);
+    service.set("clusters", [cluster("b:1", &["east"])]).wait(HOUR);
+    service.ledger.forget("a:1", service.now).unwrap();
+    for sets in [&[][..], &["west"]] {
+        service.wait(HOUR).set("clusters", [cluster("c:1", sets), cluster("b:1", &["east"])]);
+    }
+    let times = Vec::from_iter(service.ledger.returned_endpoints().flat_map(|info| info.late_backlogs));
+    assert_eq!(times, [TimeRange::new(START, START + 3 * HOUR)]);
+    let counts = ["west", "east"].map(|name| {
+        let matchers = [Matcher::equal("__name__", "cluster:errors"), Matcher::equal("cluster", name)];
+        service.ledger.late_backlogs(&EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL }).len()
+    });
+    assert_eq!(counts, [1, 0]);
+}

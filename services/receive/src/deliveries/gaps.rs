@@ -5,15 +5,13 @@
 //!
 //! For example, `up` has arrived until 12:00 and from 12:30 on. A second later, it has arrived until 12:01. The sender has a backlog.
 //!
-//! The silent agent of a pair may have the scrapes that the other one has missed. Only the times of these gaps stay missing until it returns.
-//!
 //! The invariant: a gap counts as a backlog only for [`BACKLOG_WITHIN`], or if it has shrunk within [`DROPPED_AFTER`].
 
 use super::late::Missed;
 use super::scrapes::{MAX_JOBS, interval_of};
-use super::targets::{Target, twin_silent_since};
-use super::times::{BACKLOG_WITHIN, DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE};
-use farview_model::{TimeRange, TimeSet};
+use super::targets::Target;
+use super::times::{BACKLOG_WITHIN, DROPPED_AFTER, MIN_PAUSE};
+use farview_model::TimeRange;
 use std::collections::BTreeMap;
 
 /// Maximum number of jobs whose gaps are watched after an outage. The jobs of a sender usually have the same ones.
@@ -45,7 +43,7 @@ impl Gap {
 pub(super) struct Gaps(BTreeMap<String, Vec<Gap>>);
 
 /// Returns the gaps that the replicas of a target have in common after a time, in ms.
-fn common_gaps(replicas: &[&Target<'_>], since: i64) -> Vec<TimeRange> {
+pub(super) fn common_gaps(replicas: &[&Target<'_>], since: i64) -> Vec<TimeRange> {
     let interval = replicas.iter().filter_map(|target| interval_of(target)).max().unwrap_or(MIN_PAUSE);
     let mut times =
         Vec::from_iter(replicas.iter().flat_map(|target| target.times(TimeRange::new(since, target.last()))));
@@ -55,7 +53,7 @@ fn common_gaps(replicas: &[&Target<'_>], since: i64) -> Vec<TimeRange> {
 }
 
 /// Returns the oldest target that each replica has of each job, among those with scrapes after a time in ms.
-fn by_job<'t, 'a>(targets: &'t [Target<'a>], since: i64) -> BTreeMap<&'a str, Vec<&'t Target<'a>>> {
+pub(super) fn by_job<'t, 'a>(targets: &'t [Target<'a>], since: i64) -> BTreeMap<&'a str, Vec<&'t Target<'a>>> {
     let mut going = Vec::from_iter(targets.iter().filter(|target| !target.series.has_ended() && target.last() > since));
     let newest = going.iter().map(|target| target.last()).max().unwrap_or(since);
     // The backlog of a target that has been replaced meanwhile arrives at its end, and leaves no gap.
@@ -72,24 +70,8 @@ fn by_job<'t, 'a>(targets: &'t [Target<'a>], since: i64) -> BTreeMap<&'a str, Ve
 }
 
 /// Returns the length from which a gap of a target lacks several scrapes, in ms.
-fn several_scrapes(target: &Target<'_>) -> i64 {
+pub(super) fn several_scrapes(target: &Target<'_>) -> i64 {
     interval_of(target).map_or(i64::MAX, |interval| interval / 2 * 5)
-}
-
-/// Returns the times of the scrapes that only a silent [twin](super::targets::twin_silent_since) of a sender can have.
-pub(super) fn beside_silent_twin(targets: &[Target<'_>]) -> TimeSet {
-    let mut found = TimeSet::default();
-    let Some(since) = twin_silent_since(targets) else { return found };
-    for replicas in by_job(targets, since - MAX_INTERVAL).into_values() {
-        let shortest = replicas.iter().map(|target| several_scrapes(target)).min().unwrap_or(i64::MAX);
-        let is_missed = |gap: &TimeRange| {
-            gap.maxt - gap.mint.max(since) > shortest && !replicas.iter().any(|target| target.has_ended_at(gap.mint))
-        };
-        for gap in common_gaps(&replicas, since - MAX_INTERVAL).into_iter().filter(is_missed) {
-            found.add(TimeRange::new(gap.mint + 1, gap.maxt - 1));
-        }
-    }
-    found
 }
 
 impl Gaps {

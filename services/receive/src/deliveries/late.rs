@@ -39,22 +39,26 @@ const RESULTS: &str = SenderInfo::RESULTS;
 /// Maximum size of the object, in bytes.
 const MAX_BYTES: u64 = 64 << 20;
 
-/// Scrapes of a target that no replica has delivered.
+/// Scrapes of a target that no replica has delivered, or that have failed for all which run.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Missed {
     /// The times of the scrapes around them, in ms.
     pub(super) around: (i64, i64),
     pub(super) job: String,
     pub(super) instance: String,
-    /// The number of those that have arrived since.
+    /// The number of scrapes of all replicas that have arrived for these times.
     pub(super) arrived: usize,
 }
 
 impl Missed {
+    fn is_same(&self, other: &Self) -> bool {
+        self.around == other.around && self.job == other.job && self.instance == other.instance
+    }
+
     fn count_arrived<'a>(&self, targets: impl Iterator<Item = &'a Target<'a>>) -> usize {
         let inside = TimeRange::new(self.around.0 + 1, self.around.1 - 1);
         let own = targets.filter(|target| target.instance() == self.instance && target.job() == self.job);
-        own.map(|target| target.times(inside).len()).max().unwrap_or(0)
+        own.map(|target| target.times(inside).len()).sum()
     }
 }
 
@@ -81,7 +85,7 @@ impl Sender {
     fn normalize(&mut self, now: i64) {
         self.gaps.retain(|gap| now - gap.around.1 < WATCHED_FOR);
         self.gaps.sort_by(|a, b| b.cmp(a));
-        self.gaps.dedup_by(|a, b| a.around == b.around && a.job == b.job && a.instance == b.instance);
+        self.gaps.dedup_by(|a, b| a.is_same(b));
         self.gaps.truncate(MAX_TIMES);
         self.late.sort_unstable();
         self.late.dedup_by(|next, kept| {
@@ -145,6 +149,9 @@ pub(crate) struct LateBacklogs(Mutex<State>);
 impl LateBacklogs {
     /// Watches the gaps of an outage that has ended at a time, in ms. `targets` are those of the sender.
     pub(super) fn watch(&self, sender: &SenderInfo, mut gaps: Vec<Missed>, targets: &[Target<'_>], now: i64) {
+        if let Some(known) = self.0.lock().senders.get(&sender.name) {
+            gaps.retain(|gap| !known.gaps.iter().any(|other| other.is_same(gap)));
+        }
         if gaps.is_empty() {
             return;
         }

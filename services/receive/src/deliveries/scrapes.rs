@@ -1,9 +1,9 @@
 //! Describes the progress of a sender by the scrapes of its targets.
 
-use super::gaps;
 use super::targets::Target;
 use super::times::{BACKLOG_WITHIN, MAX_INTERVAL, MAX_SKEW, MIN_PAUSE, QUEUE_SPREAD};
-use farview_model::{Labels, Matcher, Slots, TimeRange};
+use super::twins::end_of_only_replica;
+use farview_model::{Labels, METRIC_NAME, Matcher, Slots, TimeRange};
 use farview_storeapi::SenderInfo;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,7 +56,9 @@ fn is_relabelled(targets: &[&Target<'_>], now: i64) -> bool {
     let mut stopped: BTreeMap<String, usize> = BTreeMap::new();
     let mut going = BTreeSet::new();
     for target in behind.into_iter().take(MAX_COMPARED).chain(others.take(MAX_COMPARED)) {
-        let own = [Matcher::equal("job", target.job()), Matcher::equal("instance", target.instance())];
+        // Another cluster can have a target with the same job and instance.
+        let labels = target.series.pairs().filter(|(name, _)| *name != METRIC_NAME);
+        let own = Vec::from_iter(labels.map(|(name, value)| Matcher::equal(name, value)));
         let found = target.stream.select(&own, TimeRange::ALL, Slots::ALL);
         for series in found.iter().filter(|series| !series.has_ended()) {
             if Some(series.range().maxt) == end_of(target) {
@@ -91,29 +93,6 @@ fn stuck_at(going: &[Target<'_>], now: i64) -> Option<i64> {
     let last = going.iter().map(Target::last).max()?;
     let running = replicas.values().filter(|all| all.iter().any(|target| last - target.last() <= MIN_PAUSE));
     running.map(|all| end_of_queue(all, now)).collect::<Option<Vec<_>>>()?.into_iter().max()
-}
-
-/// Returns the last scrape of a silent replica, if that one has reached a target that the others have failed to reach since then. When a
-/// zone is cut off, they begin to fail with their next scrape.
-fn end_of_only_replica(going: &[Target<'_>], last_scrape: i64) -> Option<i64> {
-    going.iter().find(|target| target.has_silent_replica)?;
-    let running = going.iter().filter(|target| last_scrape - target.last() <= QUEUE_SPREAD);
-    let running = BTreeSet::from_iter(running.map(|target| target.stream.external()));
-    let mut replicas: BTreeMap<[&str; 2], Vec<&Target<'_>>> = BTreeMap::new();
-    going.iter().for_each(|target| replicas.entry([target.job(), target.instance()]).or_default().push(target));
-    let end_of_target = |all: &Vec<&Target<'_>>| {
-        let (others, silent): (Vec<&Target<'_>>, Vec<_>) =
-            all.iter().partition(|one| running.contains(one.stream.external()));
-        let own = silent.into_iter().max_by_key(|target| target.last())?;
-        let end = own.last();
-        let fails = |time| move |target: &&Target<'_>| target.was_up(time) == Some(false);
-        let next = end + interval_of(own)? + QUEUE_SPREAD;
-        let is_alone = last_scrape > next && others.iter().all(fails(last_scrape)) && others.iter().any(fails(next));
-        (is_alone && own.was_up(end)?).then_some(end)
-    };
-    let has_failure =
-        |all: &&Vec<&Target<'_>>| all.len() > 1 && all.iter().any(|one| one.was_up(last_scrape) == Some(false));
-    replicas.values().filter(has_failure).filter_map(end_of_target).min()
 }
 
 /// Returns the time by which the scrape after the one at `last_scrape` should have ended. `intervals` has those of the jobs, in ms.
@@ -156,9 +135,6 @@ pub(super) fn describe(all: &[Target<'_>], now: i64) -> SenderInfo {
     info.is_steady = rhythms.values().chain(&predecessor).chain(&running).any(|one| one.is_steady);
     info.is_steady = info.is_steady || !rhythms.is_empty() && oldest.into_iter().any(was_steady);
     info.backlog_after = stuck_at.filter(|_| info.is_steady);
-    if info.is_steady {
-        info.awaited_gaps = gaps::beside_silent_twin(all).iter().collect();
-    }
     let intervals = BTreeMap::from_iter(rhythms.iter().filter_map(|(job, one)| Some((*job, one.interval?))));
     info.interval = intervals.values().copied().min().unwrap_or(0);
     info.next_scrape = next_scrape(&going, &intervals, last_scrape);

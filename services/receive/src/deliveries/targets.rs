@@ -45,7 +45,7 @@ pub(super) struct Target<'a> {
 }
 
 /// Returns the times of the scrapes of each replica of a sender.
-fn replica_times(all: &[Target<'_>]) -> Vec<TimeRange> {
+pub(super) fn replica_times(all: &[Target<'_>]) -> Vec<TimeRange> {
     let mut replicas: BTreeMap<&Labels, TimeRange> = BTreeMap::new();
     for target in all.iter().filter(|target| !target.series.has_ended()) {
         let times = replicas.entry(target.stream.external()).or_insert(TimeRange::EMPTY);
@@ -60,22 +60,6 @@ pub(super) fn note_silent_replicas(all: &mut [Target<'_>]) {
     for target in all {
         target.has_silent_replica = oldest.is_some_and(|last| target.last - last > MIN_PAUSE);
     }
-}
-
-/// Returns the last scrape of a silent replica that has run beside another one, in ms. Any other may only be a predecessor with another name.
-/// So may a twin, if as many replicas run as in its time.
-pub(super) fn twin_silent_since(all: &[Target<'_>]) -> Option<i64> {
-    all.iter().find(|target| target.has_silent_replica)?;
-    let replicas = replica_times(all);
-    let newest = replicas.iter().map(|times| times.maxt).max()?;
-    let (silent, running): (Vec<TimeRange>, Vec<_>) =
-        replicas.iter().partition(|times| newest - times.maxt > MIN_PAUSE);
-    let is_twin = |own: &&TimeRange| {
-        let end = TimeRange::new(own.maxt - MAX_INTERVAL, own.maxt - MIN_PAUSE);
-        let count = replicas.iter().filter(|other| other.intersect(end) == end).count();
-        own.mint <= end.mint && running.len() < count
-    };
-    silent.iter().filter(is_twin).map(|times| times.maxt).min()
 }
 
 pub(super) fn samples_of(stream: &Stream, series: &SeriesId, range: TimeRange) -> Samples {
@@ -117,6 +101,13 @@ impl<'a> Target<'a> {
     pub(super) fn was_up(&self, time: i64) -> Option<bool> {
         let samples = samples_of(self.stream, &self.up?.id(), TimeRange::new(time - MAX_INTERVAL, time));
         samples.values.last().map(|value| *value > 0.0)
+    }
+
+    /// Returns the time of its first scrape after a time that has succeeded or has failed, if this member can tell. Times are in ms.
+    pub(super) fn next_scrape(&self, after: i64, has_succeeded: bool) -> Option<i64> {
+        let samples = samples_of(self.stream, &self.up?.id(), TimeRange::new(after + 1, self.last));
+        let is_wanted = |value: &f64| if has_succeeded { *value > 0.0 } else { *value == 0.0 };
+        Some(samples.timestamps[samples.values.iter().position(is_wanted)?])
     }
 
     /// Returns whether it has a stale marker at a time in ms, because it was removed.

@@ -4,7 +4,7 @@
 //! Only this file writes and reads the texts that have a cause, and their wording is a part of the protocol.
 
 use crate::labels::{labels_from_proto, labels_to_proto};
-use crate::{MissingData, StoreError, times};
+use crate::{MissingData, SenderInfo, StoreError, times};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use farview_model::quote::unquote;
@@ -286,9 +286,8 @@ pub fn parts_of_writes() -> Notice {
 /// Returns the notice about samples that have come too late for rules. It is a hint, because they are stored and nothing is left to wait for.
 pub fn late_backlog(sender: &str, times: TimeRange) -> Notice {
     let [from, until] = [times.mint, times.maxt].map(rfc3339);
-    // Only the name of an endpoint begins with an address.
-    let event = match sender.rsplit_once('@').filter(|(address, _)| address.contains(':')) {
-        Some((address, _)) => format!("the endpoint {address} has returned with samples after it was declared gone"),
+    let event = match SenderInfo::address_in(sender) {
+        Some(address) => format!("the endpoint {address} has returned with samples after it was declared gone"),
         None => format!("the sender {sender} has delivered a backlog after its newer samples"),
     };
     let text = format!("{event}; recorded series and alerts between {from} and {until} {LATE_BACKLOG}");

@@ -29,6 +29,8 @@ pub struct SenderInfo {
     pub other_labels: Vec<Labels>,
     /// The times that all running replicas have missed, and that a silent one may deliver.
     pub awaited_gaps: Vec<TimeRange>,
+    /// The first time at which only a silent replica may have scraped a target. Rules wait only for the [`Self::awaited_gaps`].
+    pub unanswered_since: Option<i64>,
     /// The times of the results of rules that may lack its samples, because these came too late.
     pub late_backlogs: Vec<TimeRange>,
     /// In an entry of [`Self::of_result`]: the time for which the metric depends on earlier results, in ms, if that is known.
@@ -56,6 +58,11 @@ impl SenderInfo {
         Self { name: Self::RESULTS.to_owned(), labels, late_backlogs: vec![TimeRange::ALL], reach, ..Self::default() }
     }
 
+    /// Returns the address in the name of an entry that is about an endpoint. The name of a sender has no colon.
+    pub fn address_in(name: &str) -> Option<&str> {
+        Some(name.rsplit_once('@')?.0).filter(|address| address.contains(':'))
+    }
+
     /// Returns the time from its last scrape until the next one is due, in ms. With several targets, that is less than the interval.
     pub fn time_to_next_scrape(&self) -> i64 {
         self.next_scrape.zip(self.last_scrape).map_or(self.interval, |(next, last)| next.saturating_sub(last))
@@ -77,6 +84,7 @@ impl SenderInfo {
             awaited_gaps: ranges_from_proto(&sender.awaited_gaps),
             late_backlogs: ranges_from_proto(&sender.late_backlogs),
             reach: sender.reach,
+            unanswered_since: sender.unanswered_since,
         }
     }
 
@@ -95,6 +103,7 @@ impl SenderInfo {
             awaited_gaps: ranges_to_proto(&self.awaited_gaps),
             late_backlogs: ranges_to_proto(&self.late_backlogs),
             reach: self.reach,
+            unanswered_since: self.unanswered_since,
         }
     }
 }
