@@ -980,6 +980,30 @@ mod tests {
     }
 
     #[test]
+    fn a_replaced_target_leaves_no_gap_beside_a_silent_twin() {
+        let head = Head::new(0);
+        for (replica, instance, scrapes) in [("a", "old", 0..=30), ("b", "old", 0..=33), ("b", "new", 34..=40)] {
+            let labels = Labels::from_pairs([(METRIC_NAME, "up"), ("instance", instance), ("job", "shop")]);
+            add_labels(&head, replica, &labels, minutes(scrapes), 1.0);
+        }
+        assert_eq!(first_sender(&head, 40).awaited_gaps, []);
+    }
+
+    #[test]
+    fn only_the_first_failure_after_the_silence_of_a_twin_is_a_backlog() {
+        for (first_of_b, working, expected) in [(34, 0..=0, Some(30 * MINUTE)), (31, 34..=35, None)] {
+            let head = Head::new(0);
+            for replica in ["a", "b"] {
+                add_series(&head, [replica, "west", "up", "shop"], minutes(0..=30), 1.0);
+            }
+            for minute in first_of_b..=40 {
+                add_series(&head, ["b", "west", "up", "shop"], [minute * MINUTE], working.contains(&minute).into());
+            }
+            assert_eq!(first_sender(&head, 40).backlog_after, expected, "{first_of_b}");
+        }
+    }
+
+    #[test]
     fn a_metric_that_a_whole_job_lacks_is_dropped_by_relabelling() {
         let stuck = Some(20 * MINUTE);
         for (count, other_job, expected) in [(4, "shop", None), (4, "node", stuck), (3, "shop", stuck)] {

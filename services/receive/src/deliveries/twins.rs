@@ -38,6 +38,12 @@ impl Replicas<'_, '_> {
         self.silent.was_up(end).unwrap_or_else(|| self.running.iter().any(|target| target.was_up(end) == Some(true)))
     }
 
+    /// Returns whether a failure lasts beyond [`Self::due`], and no scrape has succeeded between that time and its start.
+    fn is_immediate(&self, failure: TimeRange) -> bool {
+        let Some(due) = self.due().filter(|due| *due < failure.maxt) else { return false };
+        self.running.iter().filter_map(|target| target.next_scrape(due, true)).all(|success| success > failure.mint)
+    }
+
     /// Returns the first times after the silence at which no replica has reached the target.
     fn first_failure(&self) -> Option<TimeRange> {
         let failures = self.running.iter().filter_map(|target| target.next_scrape(self.silent.last(), false));
@@ -70,8 +76,8 @@ fn divided<'t, 'a>(targets: &'t [Target<'a>], last_scrape: i64) -> Vec<Replicas<
 pub(super) fn end_of_only_replica(going: &[Target<'_>], last_scrape: i64) -> Option<i64> {
     let is_alone = |one: &Replicas<'_, '_>| {
         one.all_fail(last_scrape)
-            && one.due().is_some_and(|due| last_scrape > due && one.all_fail(due))
-            && one.was_reached()
+            && one.due().is_some_and(|due| last_scrape > due)
+            && one.first_failure().is_some_and(|times| times.maxt == i64::MAX && one.is_immediate(times))
     };
     divided(going, last_scrape).into_iter().filter(is_alone).map(|one| one.silent.last()).min()
 }
@@ -98,7 +104,12 @@ fn gaps_after(targets: &[Target<'_>], since: i64) -> TimeSet {
     for replicas in by_job(targets, since - MAX_INTERVAL).into_values() {
         let shortest = replicas.iter().map(|target| several_scrapes(target)).min().unwrap_or(i64::MAX);
         let is_missed = |gap: &TimeRange| {
-            gap.maxt - gap.mint.max(since) > shortest && !replicas.iter().any(|target| target.has_ended_at(gap.mint))
+            // A target that is replaced leaves a gap too, but the other ones go on. An agent stops and resumes them within an interval.
+            let margin = replicas.iter().filter_map(|target| interval_of(target)).max().unwrap_or(0);
+            let middle = TimeRange::new(gap.mint.max(since) + margin, gap.maxt - margin);
+            gap.maxt - gap.mint.max(since) > shortest
+                && !replicas.iter().any(|target| target.has_ended_at(gap.mint))
+                && targets.iter().all(|target| target.times(middle).is_empty())
         };
         for gap in common_gaps(&replicas, since - MAX_INTERVAL).into_iter().filter(is_missed) {
             found.add(TimeRange::new(gap.mint + 1, gap.maxt - 1));
@@ -124,7 +135,7 @@ impl Unanswered {
         for one in divided(targets, going.map(Target::last).max()?) {
             let Some((times, interval)) = one.first_failure().zip(interval_of(one.silent)) else { continue };
             // The sender has a backlog for as long as such a failure lasts.
-            if times.maxt < i64::MAX && one.due().is_some_and(|due| times.contains(due)) {
+            if times.maxt < i64::MAX && one.is_immediate(times) {
                 awaited.add(times);
             }
             let around = (times.mint - 1, times.mint + interval + QUEUE_SPREAD);
