@@ -8,7 +8,7 @@ use crate::view::View;
 use farview_block::deletions::Changes;
 use farview_block::inventory::Garbage;
 use farview_block::inventory::garbage::{Kept, MAX_UPLOAD_DURATION, Policy, Reason, TOMBSTONE_LIFETIME};
-use farview_block::{BlockId, BlockKind, BlockMeta, Holders, Inventory, MarkReason, change};
+use farview_block::{BlockId, BlockKind, BlockMeta, BlockState, Holders, Inventory, MarkReason, change};
 use farview_objstore::BucketError;
 use std::collections::BTreeSet;
 
@@ -20,6 +20,8 @@ const KEEP_CLAIMS: i64 = TOMBSTONE_LIFETIME;
 pub(crate) enum Step {
     /// Mark a block for deletion because another one contains its data.
     Mark { block: BlockId, by: BlockId },
+    /// Remove the mark of a last copy whose replacement no longer exists, so that it is merged and downsampled.
+    Unmark(BlockId),
     /// Delete a block or its files.
     Delete(Garbage),
     /// Add the missing mark to a tombstone.
@@ -70,6 +72,13 @@ impl Cleanup {
         let unmarked = view.fetched.blocks.values().filter(|block| block.objects.deletion_mark.is_none());
         let tombstones = unmarked.filter(|block| is_tombstone(&block.meta)).map(|block| block.meta.ulid);
         steps.extend(tombstones.filter(|id| !is_old(id)).map(Step::MarkTombstone));
+        let is_due = |id: &BlockId| plan.garbage.iter().any(|one| one.id == *id);
+        let stranded = inventory.described().filter(|(entry, block)| {
+            let is_lost = matches!(block.objects.mark_reason, Some(MarkReason::ReplacedBy(Some(by))) if inventory.get(by).is_none());
+            entry.kind == kind && entry.state == BlockState::LastCopy && is_lost
+        });
+        let stranded = stranded.map(|(entry, _)| entry.id).filter(|id| !view.excluded.contains_key(id) && !is_due(id));
+        steps.extend(stranded.map(Step::Unmark));
         steps.extend(plan.garbage.into_iter().filter(is_selected).map(Step::Delete));
         steps.extend(old_claims(view, rules));
         let last_copies = plan.kept.into_iter().filter(|(_, why)| *why != Kept::ForCancellation).collect();
@@ -103,7 +112,7 @@ impl Step {
     /// Returns the block that the step concerns.
     pub(crate) fn block(&self) -> Option<BlockId> {
         match self {
-            Self::Mark { block, .. } | Self::MarkTombstone(block) => Some(*block),
+            Self::Mark { block, .. } | Self::Unmark(block) | Self::MarkTombstone(block) => Some(*block),
             Self::Delete(garbage) => Some(garbage.id),
             Self::DeleteClaim(_) => None,
         }
@@ -116,6 +125,7 @@ impl Step {
                 let is_new = claim::mark_deleted(storage, *block, &MarkReason::ReplacedBy(Some(*by))).await?;
                 Ok(if is_new { Effect::Marked } else { Effect::Other })
             }
+            Self::Unmark(block) => change::unmark(storage, *block).await.map(|()| Effect::Other),
             Self::Delete(garbage) => delete(storage, view, garbage).await,
             Self::MarkTombstone(block) => claim::mark_tombstone(storage, *block).await.map(|()| Effect::Other),
             Self::DeleteClaim(key) => storage.delete(key).await.map(|()| Effect::Other),
@@ -159,5 +169,29 @@ pub(crate) async fn delete_unfinished<S: Storage>(storage: &S, view: &View) {
         Ok(0) => {}
         Ok(files) => tracing::info!(files, "deleted files of interrupted uploads"),
         Err(error) => tracing::warn!(%error, "cannot delete the files of interrupted uploads"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{block, id, rules};
+    use farview_block::Fetched;
+    use farview_objstore::Object;
+    use std::sync::Arc;
+
+    #[test]
+    fn the_input_of_a_removed_result_loses_its_mark() {
+        for (others, expected) in [(vec![], vec![Step::Unmark(id(1))]), (vec![block(3, 0, 20, &[1, 2])], vec![])] {
+            let mut input = block(1, 0, 10, &[1]);
+            let objects = Arc::make_mut(&mut input.objects);
+            objects.deletion_mark = Some(Box::new(Object { key: String::new(), size: 1, modified: 0, tag: None }));
+            objects.mark_reason = Some(MarkReason::ReplacedBy(Some(id(3))));
+            input.deletion = Some(0);
+            let blocks = others.into_iter().chain([input]).map(|block| (block.meta.ulid, block)).collect();
+            let inventory =
+                Inventory::new(Arc::default(), Fetched { blocks, ..Fetched::default() }.into(), Default::default());
+            assert_eq!(Cleanup::plan(&View::default(), &inventory, BlockKind::Series, &rules(), 1_000).steps, expected);
+        }
     }
 }

@@ -104,6 +104,7 @@ impl BucketCompactor {
             let size = step.block().map_or(0, |block| size_of(view, block));
             match step {
                 Step::Mark { block, by } => writeln!(out, "mark {block}: replaced by {by} ({})", bytes(size))?,
+                Step::Unmark(block) => writeln!(out, "unmark {block}: its replacement no longer exists")?,
                 Step::Delete(garbage) => {
                     let why = match garbage.reason {
                         Reason::Marked(_) | Reason::InterruptedDeletion => "marked for deletion",

@@ -154,7 +154,7 @@ fn blocks_are_uploaded_inspected_marked_and_deleted() {
 }
 
 #[test]
-fn a_block_that_has_lost_its_meta_json_stays_until_it_is_marked() {
+fn a_block_that_has_lost_its_meta_json_is_kept_and_named() {
     let world = World::new();
     let ids = world.upload();
     let folders = [0, 1].map(|at| world.path("bucket").join(&ids[at]));
@@ -175,9 +175,8 @@ fn a_block_that_has_lost_its_meta_json_stays_until_it_is_marked() {
         let (code, out, log) = world.run(command);
         assert!(code == 1 && format!("{out}{log}").contains(&ids[0]), "{command:?}: {out}{log}");
     }
-    world.found(&["mark", "--marker=deletion-mark.json", "--details=given up", "--id", &ids[0]]);
-    world.found(&["cleanup", "--delete-delay=0s"]);
-    assert!(!folders[0].exists());
+    let (code, out, _) = world.run(&["mark", "--marker=deletion-mark.json", "--details=given up", "--id", &ids[0]]);
+    assert!(code == 1 && !folders[0].join("deletion-mark.json").exists(), "{out}");
 }
 
 #[test]

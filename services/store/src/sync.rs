@@ -416,7 +416,7 @@ impl Syncer {
         let failed = failed.chain(rollup_metas.failed.iter().filter(|(id, _)| inventory.block(**id).is_none()));
         let failed = failed.map(|(id, why)| (*id, not_served(id, &format!(" yet: cannot read its meta.json: {why}"))));
         let without_meta = fetched.without_meta(now).chain(rollup_metas.without_meta(now));
-        let advice = ": it has no meta.json; restore it, or mark it for deletion if it is an interrupted upload";
+        let advice = ": it has no meta.json; restore it, or remove its folder if it is an interrupted upload";
         let without_meta = without_meta.map(|id| (id, not_served(id, advice)));
         let status = Status {
             unreadable: corrupt.chain(failed).chain(without_meta).collect(),

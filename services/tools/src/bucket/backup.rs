@@ -169,7 +169,7 @@ impl Tool for Backup {
             }
         }
         for id in source.without_meta(bucket.now()).into_iter().filter(|id| before.block(*id).is_none()) {
-            problems.push(format!("{id}: has no meta.json in the bucket; restore its times, or mark it for deletion if it is an interrupted upload"));
+            problems.push(format!("{id}: has no meta.json in the bucket; restore its times, or remove its folder if it is an interrupted upload"));
         }
         let are_blocks_complete = problems.is_empty();
         if let Some(last) = states.times.last().filter(|_| !are_blocks_complete) {

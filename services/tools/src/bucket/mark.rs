@@ -105,6 +105,12 @@ impl Tool for Mark {
                 success = false;
                 continue;
             };
+            // The mark would also apply to a second attempt of its upload.
+            if marker == Marker::Deletion && !self.remove && objects.lacks_only_meta() {
+                writeln!(out, "{id}: not marked, because it has no meta.json; remove its folder to give it up")?;
+                success = false;
+                continue;
+            }
             let there = match marker {
                 // The mark of a last copy has no effect, so the order of the operator replaces it.
                 Marker::Deletion => {

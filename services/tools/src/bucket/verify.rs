@@ -109,10 +109,7 @@ impl Tool for Verify {
             found += 1;
         }
         for id in inventory.without_meta(bucket.now()).into_iter().filter(|_| self.ids.is_empty()) {
-            writeln!(
-                out,
-                "{id}: has no meta.json; restore it, or mark it for deletion if it is an interrupted upload"
-            )?;
+            writeln!(out, "{id}: has no meta.json; restore it, or remove its folder if it is an interrupted upload")?;
             found += 1;
         }
         let checked = self.selected(&inventory).filter(|entry| entry.block.is_some()).count();

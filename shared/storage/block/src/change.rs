@@ -60,7 +60,7 @@ pub fn mark(folder: &Bucket, mark: DeletionMark) -> BoxFuture<'_, Result<(), Buc
 ///
 /// # Errors
 /// [`BucketError`] if the mark cannot be deleted.
-pub fn unmark(folder: &Bucket, id: BlockId) -> BoxFuture<'_, Result<(), BucketError>> {
+pub fn unmark(folder: &impl Objects, id: BlockId) -> BoxFuture<'_, Result<(), BucketError>> {
     async move { folder.delete(&mark_key(id)).await }.boxed()
 }
 

@@ -2,7 +2,7 @@
 
 use crate::backfiller::stats_of;
 use crate::content::{BlockContent, decode};
-use crate::inventory::provenance::id_in_place_of;
+use crate::inventory::provenance::{Provenance, id_in_place_of, merged_by_thanos};
 use crate::lineage::sources;
 use crate::{BlockError, BlockMeta, Source, describe};
 use farview_localblock::{LocalBlock, LocalBlockWriter, LocalSeries};
@@ -59,6 +59,12 @@ impl Rewrite<'_> {
         }
         let mut new = BlockMeta { ulid: id_in_place_of(self.old.ulid), stats: stats_of(&written), ..self.old.clone() };
         new.compaction.sources = sources(self.old).to_vec().into();
+        // The new block no longer shows that it is a result of Thanos' compactor.
+        let merged = merged_by_thanos(self.old);
+        if !merged.is_empty() {
+            Provenance { merged_by_thanos: Some((merged.mint, merged.maxt)), ..Provenance::of(self.old) }
+                .store(&mut new);
+        }
         let thanos = new.thanos.get_or_insert_default();
         thanos.source = Source(component.to_owned());
         thanos.set_files(describe(self.into, false)?);

@@ -77,7 +77,7 @@ impl fmt::Display for Kept {
             Self::LastCopy => f.write_str("kept, because no complete block contains its data"),
             Self::ForCancellation => f.write_str("kept while a deletion of series can be cancelled"),
             Self::WithoutMeta => {
-                f.write_str("kept, because it may have lost its meta.json; restore it, or mark it for deletion")
+                f.write_str("kept, because it may have lost its meta.json; restore it, or remove its folder")
             }
             Self::ForLostMeta(id) => write!(f, "kept, because {id} has no meta.json and may have been made from it"),
         }
