@@ -72,18 +72,25 @@ impl Cleanup {
         let unmarked = view.fetched.blocks.values().filter(|block| block.objects.deletion_mark.is_none());
         let tombstones = unmarked.filter(|block| is_tombstone(&block.meta)).map(|block| block.meta.ulid);
         steps.extend(tombstones.filter(|id| !is_old(id)).map(Step::MarkTombstone));
-        let is_due = |id: &BlockId| plan.garbage.iter().any(|one| one.id == *id);
-        let stranded = inventory.described().filter(|(entry, block)| {
-            let is_lost = matches!(block.objects.mark_reason, Some(MarkReason::ReplacedBy(Some(by))) if inventory.get(by).is_none());
-            entry.kind == kind && entry.state == BlockState::LastCopy && is_lost
-        });
-        let stranded = stranded.map(|(entry, _)| entry.id).filter(|id| !view.excluded.contains_key(id) && !is_due(id));
-        steps.extend(stranded.map(Step::Unmark));
-        steps.extend(plan.garbage.into_iter().filter(is_selected).map(Step::Delete));
+        let stranded = stranded_inputs(inventory, kind);
+        steps.extend(stranded.iter().copied().filter(|id| !view.excluded.contains_key(id)).map(Step::Unmark));
+        let garbage = plan.garbage.into_iter().filter(|one| is_selected(one) && !stranded.contains(&one.id));
+        steps.extend(garbage.map(Step::Delete));
         steps.extend(old_claims(view, rules));
         let last_copies = plan.kept.into_iter().filter(|(_, why)| *why != Kept::ForCancellation).collect();
         Self { steps, incomplete: incomplete_results(view), last_copies }
     }
+}
+
+/// Returns the last copies whose replacement was removed. A takeover of its claim leaves a tombstone in its place.
+fn stranded_inputs(inventory: &Inventory, kind: BlockKind) -> BTreeSet<BlockId> {
+    let is_removed = |id| inventory.get(id).is_none_or(|entry| entry.state == BlockState::Tombstone);
+    let stranded = inventory.described().filter(|(entry, block)| {
+        entry.kind == kind
+            && entry.state == BlockState::LastCopy
+            && matches!(block.objects.mark_reason, Some(MarkReason::ReplacedBy(Some(by))) if is_removed(by))
+    });
+    stranded.map(|(entry, _)| entry.id).collect()
 }
 
 fn incomplete_results(view: &View) -> Vec<BlockId> {
@@ -175,14 +182,18 @@ pub(crate) async fn delete_unfinished<S: Storage>(storage: &S, view: &View) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{block, id, rules};
+    use crate::testing::{block, extended, id, rules};
     use farview_block::Fetched;
     use farview_objstore::Object;
     use std::sync::Arc;
 
     #[test]
     fn the_input_of_a_removed_result_loses_its_mark() {
-        for (others, expected) in [(vec![], vec![Step::Unmark(id(1))]), (vec![block(3, 0, 20, &[1, 2])], vec![])] {
+        let tombstone = extended(block(3, 0, 0, &[]), serde_json::json!({"farview": {"aborted": "taken over"}}));
+        let unmark = || vec![Step::Unmark(id(1))];
+        for (others, expected) in
+            [(vec![], unmark()), (vec![tombstone], unmark()), (vec![block(3, 0, 20, &[1, 2])], vec![])]
+        {
             let mut input = block(1, 0, 10, &[1]);
             let objects = Arc::make_mut(&mut input.objects);
             objects.deletion_mark = Some(Box::new(Object { key: String::new(), size: 1, modified: 0, tag: None }));
