@@ -345,6 +345,10 @@ impl Ledger {
 
 /// Maximum duration of the replacement of a pod.
 const ROLLOUT: Duration = Duration::from_secs(15 * 60);
+/// Time for which a declaration is kept for query services that are unreachable.
+const DECLARATIONS_FOR: Duration = Duration::from_secs(30 * 24 * 3_600);
+/// Maximum difference between the times at which two query services notice the loss of an endpoint.
+const NOTICE_TIME: Duration = Duration::from_secs(60);
 
 /// Returns the time from `since` to `now`, or zero if the clock was set back.
 fn elapsed(since: SystemTime, now: SystemTime) -> Duration {

@@ -13,6 +13,7 @@ mod gaps;
 mod late;
 mod origins;
 mod outage;
+mod rhythm;
 mod rulers;
 mod scrapes;
 mod targets;

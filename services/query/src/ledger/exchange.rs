@@ -3,7 +3,7 @@
 use super::record::{Record, State};
 use super::returns::Abandoned;
 use super::senders::Sender;
-use super::{Api, Ledger, elapsed, pseudonym};
+use super::{Api, DECLARATIONS_FOR, Ledger, NOTICE_TIME, elapsed, pseudonym};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange, TimeSet};
 use farview_storeapi::{EndpointInfo, RuleSet};
@@ -11,11 +11,6 @@ use serde::{Deserialize, Serialize};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, SystemTime};
-
-/// Time for which a declaration is kept for query services that are unreachable.
-pub(super) const DECLARATIONS_FOR: Duration = Duration::from_secs(30 * 24 * 3_600);
-/// Maximum difference between the times at which two query services notice the loss of an endpoint.
-pub(super) const NOTICE_TIME: Duration = Duration::from_secs(60);
 
 /// The statement of an operator that an endpoint is gone for good.
 #[derive(Debug, Clone)]

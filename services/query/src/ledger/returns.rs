@@ -9,9 +9,8 @@
 //! The invariant: siblings exchange their entries, and receivers store those that have returned, so the info outlasts a query service.
 
 use super::coverage::Announcements;
-use super::exchange::{DECLARATIONS_FOR, NOTICE_TIME};
 use super::record::{CLOCK_TOLERANCE, Record, is_open};
-use super::{Api, EndpointCriteria, Ledger, Missing, elapsed, without};
+use super::{Api, DECLARATIONS_FOR, EndpointCriteria, Ledger, Missing, NOTICE_TIME, elapsed, without};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{Role, SenderInfo};

@@ -8,7 +8,7 @@
 //! The invariant: a gap counts as a backlog only for [`BACKLOG_WITHIN`], or if it has shrunk within [`DROPPED_AFTER`].
 
 use super::late::Missed;
-use super::scrapes::{MAX_JOBS, interval_of};
+use super::rhythm::{MAX_JOBS, interval_of};
 use super::targets::Target;
 use super::times::{BACKLOG_WITHIN, DROPPED_AFTER, MIN_PAUSE};
 use farview_model::TimeRange;

@@ -1,5 +1,6 @@
 //! Describes the progress of a sender by the scrapes of its targets.
 
+use super::rhythm::{MAX_JOBS, Rhythm, STEADY_AFTER, interval_of};
 use super::targets::Target;
 use super::times::{BACKLOG_WITHIN, MAX_INTERVAL, MAX_SKEW, MIN_PAUSE, QUEUE_SPREAD};
 use super::twins::end_of_only_replica;
@@ -8,8 +9,6 @@ use farview_storeapi::SenderInfo;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Time for which a steady sender has sent `up`, in ms.
-const STEADY_AFTER: i64 = 15 * 60_000;
 /// Time after which metrics that have stopped as a whole count as dropped by relabelling, in ms.
 const RELABELLED_AFTER: i64 = 15 * 60_000;
 /// The default scrape timeout, in ms. A sample has the time at which its scrape began.
@@ -18,8 +17,6 @@ const SCRAPE_TIMEOUT: i64 = 10_000;
 const MAX_COMPARED: usize = 8;
 /// Number of series that must have stopped beside the first one of their metric to show relabelling. A queue rarely has all of them.
 const RELABELLED_FROM: usize = 3;
-/// Maximum number of jobs of a sender whose intervals are compared.
-pub(super) const MAX_JOBS: usize = 16;
 
 /// Returns the time at which a part of the jobs has stopped, if the rest comes from another agent with the same labels. That is assumed
 /// if the rest is less than a quarter, or has other replica labels and has run beside them.
@@ -150,11 +147,6 @@ pub(super) fn describe(all: &[Target<'_>], now: i64) -> SenderInfo {
     info
 }
 
-/// Returns the scrape interval of a target, in ms.
-pub(super) fn interval_of(target: &Target<'_>) -> Option<i64> {
-    Rhythm::of(target)?.interval
-}
-
 /// Reports whether a target was steady before an earlier outage.
 fn was_steady(target: &Target<'_>) -> bool {
     target
@@ -166,39 +158,4 @@ fn was_steady(target: &Target<'_>) -> bool {
 /// Reports whether the next scrape of a target was due at a time, in ms.
 pub(super) fn was_due(target: &Target<'_>, time: i64) -> bool {
     Rhythm::of(target).is_some_and(|rhythm| time - target.last() >= rhythm.interval.unwrap_or(0))
-}
-
-/// The recent scrapes of a target.
-struct Rhythm {
-    /// In ms.
-    interval: Option<i64>,
-    is_steady: bool,
-    /// The times of the scrapes around its last pause.
-    pause: Option<TimeRange>,
-}
-
-impl Rhythm {
-    fn of(target: &Target<'_>) -> Option<Self> {
-        let whole = TimeRange::new(target.first(), target.last());
-        let range = TimeRange::new(whole.maxt - STEADY_AFTER - MAX_INTERVAL, whole.maxt);
-        let mut times = target.times(range);
-        let run = times.chunk_by(|a, b| b - a <= MAX_INTERVAL).next_back()?;
-        let is_steady = run[run.len() - 1] - run[0] >= STEADY_AFTER;
-        let mut distances = Vec::from_iter(run.array_windows().map(|[a, b]| b - a));
-        // Two equal distances at the end show that the interval was changed.
-        let latest = distances.last_chunk().filter(|[a, b]| a.abs_diff(*b) <= b.unsigned_abs() / 20).map(|[_, b]| *b);
-        // An agent that keeps crashing looks the same. Its gaps matter while its replica may fill them.
-        let latest = latest.filter(|_| !target.has_silent_replica);
-        distances.sort_unstable();
-        let interval = distances.get(distances.len() / 2).copied().max(latest);
-        if whole.mint < range.mint {
-            times.insert(0, range.mint);
-        }
-        let longest = interval.unwrap_or(0) + MIN_PAUSE;
-        let pause = times.array_windows().rfind(|[a, b]| b - a > longest);
-        let pause = pause.map(|[a, b]| TimeRange::new(if *a == range.mint { whole.mint } else { *a }, *b));
-        // A target that is scraped rarely has no pause between its scrapes.
-        let is_rare = interval.is_none() && times.array_windows().all(|[a, b]| b - a > MAX_INTERVAL) && times.len() > 2;
-        (!is_rare).then_some(Self { interval, is_steady, pause })
-    }
 }

@@ -10,7 +10,7 @@
 
 use super::gaps::{by_job, common_gaps, several_scrapes};
 use super::late::Missed;
-use super::scrapes::interval_of;
+use super::rhythm::interval_of;
 use super::targets::{Target, replica_times};
 use super::times::{MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
 use farview_model::{TimeRange, TimeSet};
@@ -38,10 +38,11 @@ impl Replicas<'_, '_> {
         self.silent.was_up(end).unwrap_or_else(|| self.running.iter().any(|target| target.was_up(end) == Some(true)))
     }
 
-    /// Returns whether a failure lasts beyond [`Self::due`], and no scrape has succeeded between that time and its start.
+    /// Returns whether a failure lasts beyond [`Self::due`], and begins by then or after missed scrapes.
     fn is_immediate(&self, failure: TimeRange) -> bool {
         let Some(due) = self.due().filter(|due| *due < failure.maxt) else { return false };
-        self.running.iter().filter_map(|target| target.next_scrape(due, true)).all(|success| success > failure.mint)
+        let before = TimeRange::new(self.silent.last() + QUEUE_SPREAD, failure.mint - 1);
+        failure.mint <= due || self.running.iter().all(|target| target.times(before).is_empty())
     }
 
     /// Returns the first times after the silence at which no replica has reached the target.

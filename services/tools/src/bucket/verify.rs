@@ -140,8 +140,9 @@ impl Tool for Verify {
         }
         if self.issues.contains(&Issue::Overlapped) {
             // The inputs of a compaction overlap its result. They have no marks in a backup.
-            let series =
-                self.selected(&inventory).filter(|entry| entry.kind == BlockKind::Series && entry.state.is_in_use());
+            let is_input =
+                |entry: &Entry| matches!(entry.state, BlockState::Replaced { by } if !is_copy(entry, by, &inventory));
+            let series = self.selected(&inventory).filter(|entry| entry.kind == BlockKind::Series && !is_input(entry));
             let blocks =
                 series.filter(|entry| !faults.contains_key(&entry.id)).filter_map(|entry| entry.block.as_ref());
             found += check_overlaps(&Vec::from_iter(blocks), out)?;
