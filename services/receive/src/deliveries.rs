@@ -16,6 +16,7 @@ mod outage;
 mod rhythm;
 mod rulers;
 mod scrapes;
+mod silences;
 mod targets;
 mod times;
 mod twins;
@@ -30,10 +31,11 @@ use late::LateBacklogs;
 use origins::Origins;
 use outage::{Interrupted, LastSamples, Outage};
 use parking_lot::Mutex;
+use silences::Silence;
 use std::collections::{BTreeMap, BTreeSet};
 use targets::{Key, ScrapeSeries, Target, Targets};
-use times::{DROPPED_AFTER, MIN_PAUSE, QUEUE_SPREAD};
-use twins::Unanswered;
+use times::{DROPPED_AFTER, MIN_PAUSE};
+use twins::Twins;
 
 /// A sender has caught up if its samples are at most this much older than they were before the refusal, in ms.
 const CAUGHT_UP_WITHIN: i64 = 5_000;
@@ -200,8 +202,8 @@ impl Deliveries {
         let mut senders = BTreeMap::from_iter(senders);
         self.follow_outages(&targets, &mut senders, slots, now);
         for (key, info) in &mut senders {
-            self.late.update(&info.name, &targets[key], now);
-            self.follow_twin(info, &targets[key], now);
+            self.late.update(&info.name, &targets[key], slots, now);
+            self.follow_twin(info, &targets[key], slots, now);
         }
         let mut backlogs = self.backlogs.lock();
         backlogs.retain(|_, backlog| backlog.update(head, now));
@@ -221,14 +223,20 @@ impl Deliveries {
     }
 
     /// Announces the scrapes that only a silent twin of a sender may have, and watches for their arrival.
-    fn follow_twin(&self, info: &mut SenderInfo, targets: &[Target<'_>], now: i64) {
-        let Some(unanswered) = Unanswered::of(targets) else { return };
-        info.awaited_gaps = unanswered.awaited.iter().collect();
-        info.unanswered_since = unanswered.since();
-        // The scrapes of the running agent must not count as a late backlog.
-        let failure =
-            unanswered.first_failure.filter(|failure| info.last_scrape > Some(failure.around.1 + QUEUE_SPREAD));
-        self.late.watch(info, Vec::from_iter(failure), targets, now);
+    fn follow_twin(&self, info: &mut SenderInfo, targets: &[Target<'_>], slots: Slots, now: i64) {
+        let Some(twins) = Twins::of(targets) else { return };
+        info.awaited_gaps = twins.awaited().iter().collect();
+        info.unanswered_since = Some(twins.since);
+        let Some(last_scrape) = info.last_scrape.filter(|_| info.is_steady) else { return };
+        if let Some(end) = twins.end_of_own_target(slots, last_scrape) {
+            info.backlog_after = Some(end.min(info.backlog_after.unwrap_or(i64::MAX)));
+            info.is_backlog_new = false;
+        }
+        let silences = twins.silent.iter().filter_map(|(twin, times)| Silence::new(twin, times.maxt, last_scrape));
+        // Rules wait for a backlog, but only while the twin has series in memory.
+        for silence in silences.filter(|silence| info.backlog_after.is_none() || silence.is_long()) {
+            self.late.watch_silence(info, silence, now);
+        }
     }
 
     /// Lets a sender count for all tenants if these are split. The other series of a target need not have the tenant of its `up`. Only the
@@ -958,7 +966,7 @@ mod tests {
                     add_series(&head, ["b", "west", "up", "shop"], [minute * MINUTE], value);
                 }
                 let info = announced(&deliveries, &head, 50 * MINUTE).unwrap();
-                assert_eq!(info.unanswered_since, Some(failing.start() * MINUTE - 1));
+                assert_eq!(info.unanswered_since, Some(30 * MINUTE));
                 assert_eq!(
                     info.awaited_gaps,
                     Vec::from_iter(is_awaited.then(|| TimeRange::new(31 * MINUTE, 36 * MINUTE)))
@@ -969,6 +977,76 @@ mod tests {
                 assert_eq!(late_minutes(&deliveries), late);
             }
         }
+    }
+
+    /// Returns the series of a pair whose agent `a` is silent from minute 30 to 50.
+    fn silent_twin() -> Head {
+        let head = Head::new(0);
+        for (replica, last) in [("a", 30), ("b", 50)] {
+            add_series(&head, [replica, "west", "up", "node"], minutes(0..=last), 1.0);
+        }
+        head
+    }
+
+    #[test]
+    fn rules_wait_for_a_target_that_only_the_silent_twin_has_unless_it_is_that_agent() {
+        for (metric, last, expected) in
+            [("errors", 30, Some(30 * MINUTE)), ("errors", 20, None), ("prometheus_ready", 30, None)]
+        {
+            let head = silent_twin();
+            for metric in ["up", metric] {
+                add_series(&head, ["a", "west", metric, "own"], minutes(0..=last), 1.0);
+            }
+            let info = first_sender(&head, 50);
+            assert_eq!((info.backlog_after, info.unanswered_since), (expected, Some(30 * MINUTE)), "{metric} {last}");
+        }
+    }
+
+    #[test]
+    fn the_backlog_of_a_twin_is_late_only_if_the_other_agent_lacks_one_of_its_scrapes() {
+        for (of_b, [up_of_a, up_of_b], first) in [
+            (vec![], [1.0, 1.0], Some(35)),
+            (vec![35..=50], [1.0, 0.0], Some(35)),
+            (vec![35..=40], [1.0, 1.0], Some(42)),
+            (vec![35..=40, 46..=50], [0.0, 0.0], Some(41)),
+            (vec![35..=50], [0.0, 0.0], None),
+            (vec![36..=50], [1.0, 1.0], None),
+        ] {
+            let head = silent_twin();
+            let deliveries = deliveries();
+            for scrapes in of_b.clone() {
+                add_series(&head, ["b", "west", "up", "new"], minutes(scrapes), up_of_b);
+            }
+            for _ in 0..3 {
+                assert_eq!(announced(&deliveries, &head, 50 * MINUTE).unwrap().backlog_after, None);
+            }
+            add_series(&head, ["a", "west", "up", "node"], minutes(31..=50), 1.0);
+            announced(&deliveries, &head, 50 * MINUTE);
+            add_series(&head, ["a", "west", "up", "new"], minutes(35..=50), up_of_a);
+            for minute in [50, 51] {
+                announced(&deliveries, &head, minute * MINUTE);
+                assert_eq!(late_minutes(&deliveries), Vec::from_iter(first.map(|first| [first - 1, 50])), "{of_b:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_target_in_the_slots_of_another_member_is_not_missing_beside_a_silent_twin() {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        let half = Slots::owned_by("one", ["two"].into_iter(), 1);
+        for last_of_a in [30, 50] {
+            for (replica, last) in [("a", last_of_a), ("b", 50)] {
+                for instance in 0..20 {
+                    let labels = Labels::from_pairs([(METRIC_NAME, "up"), ("instance", &instance.to_string())]);
+                    add_labels(&head, replica, &labels, minutes(0..=last), 1.0);
+                }
+            }
+            deliveries.round(&head, half, 50 * MINUTE);
+            let info = deliveries.announced(half).unwrap().remove(0);
+            assert_eq!((info.backlog_after, info.unanswered_since.is_some()), (None, last_of_a == 30));
+        }
+        assert!(late_minutes(&deliveries).is_empty());
     }
 
     #[test]

@@ -13,9 +13,10 @@
 //!
 //! The invariant: the times of a late backlog are never forgotten. Beyond a limit, they are joined with those of the next one.
 
+use super::silences::{Compared, Silence};
 use super::targets::Target;
 use farview_journal::LATE_BACKLOGS;
-use farview_model::{Labels, TimeRange};
+use farview_model::{Labels, Slots, TimeRange};
 use farview_objstore::{Bucket, BucketError};
 use farview_storeapi::{SenderInfo, notice};
 use parking_lot::Mutex;
@@ -30,7 +31,7 @@ const REPORTED_FOR: i64 = 3 * 3_600_000;
 const MAX_SENDERS: usize = 1_000;
 /// Number of entries from which those of query services are ignored.
 const MAX_ENTRIES: usize = 10_000;
-/// Maximum number of gaps, and of late backlogs, of a sender.
+/// Maximum number of gaps, of silences and of late backlogs, of a sender.
 const MAX_TIMES: usize = 64;
 /// Maximum number of metric names in the entry [`RESULTS`].
 const MAX_RESULTS: usize = 5_000;
@@ -39,7 +40,7 @@ const RESULTS: &str = SenderInfo::RESULTS;
 /// Maximum size of the object, in bytes.
 const MAX_BYTES: u64 = 64 << 20;
 
-/// Scrapes of a target that no replica has delivered, or that have failed for all which run.
+/// Scrapes of a target that no replica has delivered.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Missed {
     /// The times of the scrapes around them, in ms.
@@ -70,6 +71,8 @@ struct Sender {
     /// See [`SenderInfo::other_labels`].
     other_labels: BTreeSet<BTreeMap<String, String>>,
     gaps: Vec<Missed>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    silences: Vec<Silence>,
     /// For each late backlog, the time of the scrape before it and the time of its arrival, in ms.
     late: Vec<(i64, i64)>,
     /// In the entry [`RESULTS`], the metrics for which a ruler has waited.
@@ -87,6 +90,9 @@ impl Sender {
         self.gaps.sort_by(|a, b| b.cmp(a));
         self.gaps.dedup_by(|a, b| a.is_same(b));
         self.gaps.truncate(MAX_TIMES);
+        self.silences.retain(|silence| now - silence.until < WATCHED_FOR);
+        Silence::join(&mut self.silences);
+        self.silences.truncate(MAX_TIMES);
         self.late.sort_unstable();
         self.late.dedup_by(|next, kept| {
             let overlaps = next.0 <= kept.1;
@@ -109,6 +115,10 @@ impl Sender {
         is_longer
     }
 
+    fn is_watched(&self) -> bool {
+        !self.gaps.is_empty() || !self.silences.is_empty()
+    }
+
     fn times(&self) -> impl Iterator<Item = TimeRange> {
         self.late.iter().map(|(from, until)| TimeRange::new(*from, *until))
     }
@@ -123,6 +133,7 @@ fn add(all: &mut Senders, others: Senders, now: i64) {
         own.labels = other.labels;
         own.other_labels.extend(other.other_labels);
         own.gaps.extend(other.gaps);
+        own.silences.extend(other.silences);
         own.late.extend(other.late);
         own.metrics.extend(other.metrics);
         for (metric, reach) in other.reaches {
@@ -131,7 +142,7 @@ fn add(all: &mut Senders, others: Senders, now: i64) {
     }
     all.retain(|_, sender| {
         sender.normalize(now);
-        !sender.gaps.is_empty() || !sender.late.is_empty() || !sender.metrics.is_empty() || !sender.reaches.is_empty()
+        sender.is_watched() || !sender.late.is_empty() || !sender.metrics.is_empty() || !sender.reaches.is_empty()
     });
 }
 
@@ -140,6 +151,8 @@ struct State {
     senders: Senders,
     /// Whether the bucket is known to have all of them.
     is_stored: bool,
+    /// For each sender with silences, the slots in which these were last compared, and how far.
+    compared: BTreeMap<String, (Slots, BTreeMap<Silence, Compared>)>,
 }
 
 /// The gaps that outages have left, and those that have got samples afterwards.
@@ -156,10 +169,25 @@ impl LateBacklogs {
             return;
         }
         gaps.iter_mut().for_each(|gap| gap.arrived = gap.count_arrived(targets.iter()));
+        self.start_watching(sender, Sender { gaps, ..Sender::default() }, now);
+    }
+
+    /// Watches the times in which a twin of a sender is silent.
+    pub(super) fn watch_silence(&self, sender: &SenderInfo, silence: Silence, now: i64) {
+        let known = self.0.lock().senders.get(&sender.name).map(|known| known.silences.clone()).unwrap_or_default();
+        let mut silences = known.clone();
+        silences.push(silence);
+        Silence::join(&mut silences);
+        if silences != known {
+            self.start_watching(sender, Sender { silences, ..Sender::default() }, now);
+        }
+    }
+
+    fn start_watching(&self, sender: &SenderInfo, times: Sender, now: i64) {
         let labels = sender.labels.to_map();
         let other_labels = sender.other_labels.iter().map(Labels::to_map).collect();
         let mut state = self.0.lock();
-        let others = state.senders.iter().filter(|(name, other)| **name != sender.name && !other.gaps.is_empty());
+        let others = state.senders.iter().filter(|(name, other)| **name != sender.name && other.is_watched());
         if others.count() >= MAX_SENDERS {
             tracing::warn!(
                 sender = sender.name,
@@ -167,35 +195,46 @@ impl LateBacklogs {
             );
             return;
         }
-        let new = Sender { labels, other_labels, gaps, ..Sender::default() };
+        let new = Sender { labels, other_labels, ..times };
         add(&mut state.senders, Senders::from([(sender.name.clone(), new)]), now);
         state.is_stored = false;
     }
 
-    /// Looks for new samples in the gaps of a sender, which has these targets.
-    pub(super) fn update(&self, name: &str, targets: &[Target<'_>], now: i64) {
-        let State { senders, is_stored } = &mut *self.0.lock();
+    /// Looks for new samples in the gaps and silences of a sender, which has these targets in `slots`.
+    pub(super) fn update(&self, name: &str, targets: &[Target<'_>], slots: Slots, now: i64) {
+        let State { senders, is_stored, compared } = &mut *self.0.lock();
+        let earlier = compared.remove(name).filter(|(read, _)| *read == slots).unwrap_or_default().1;
         let Some(sender) = senders.get_mut(name) else { return };
+        // For each backlog, the times for which it has arrived.
+        let mut found = Vec::new();
+        for silence in &sender.silences {
+            let mut versions = earlier.get(silence).copied().unwrap_or_default();
+            let times = silence.first_unanswered(targets, slots, &mut versions).map(|first| (first - 1, silence.until));
+            found.extend(times.filter(|times| !sender.late.iter().any(|late| late.0 <= times.0 && times.1 <= late.1)));
+            compared.entry(name.to_owned()).or_insert((slots, BTreeMap::new())).1.insert(silence.clone(), versions);
+        }
         let instances = BTreeSet::from_iter(sender.gaps.iter().map(|gap| gap.instance.as_str()));
         let watched = Vec::from_iter(targets.iter().filter(|target| instances.contains(target.instance())));
         for gap in &mut sender.gaps {
             let arrived = gap.count_arrived(watched.iter().copied());
             if arrived > gap.arrived {
-                let times = TimeRange::new(gap.around.0, now);
-                if sender.late.iter().all(|(_, until)| *until < gap.around.1) {
-                    tracing::warn!("{}", notice::late_backlog(name, times).text);
-                }
                 gap.arrived = arrived;
-                sender.late.push((times.mint, times.maxt));
-                *is_stored = false;
+                found.push(gap.around);
             }
+        }
+        for (from, until) in found {
+            if sender.late.iter().all(|(_, arrival)| *arrival < until) {
+                tracing::warn!("{}", notice::late_backlog(name, TimeRange::new(from, now)).text);
+            }
+            sender.late.push((from, now));
+            *is_stored = false;
         }
         sender.normalize(now);
     }
 
     /// Records a metric that rules may store without a backlog. See [`SenderInfo::reach`].
     pub(super) fn note_result(&self, metric: &str, reach: Option<i64>) {
-        let State { senders, is_stored } = &mut *self.0.lock();
+        let State { senders, is_stored, .. } = &mut *self.0.lock();
         let results = senders.entry(RESULTS.to_owned()).or_default();
         let count = |results: &Sender| results.metrics.len() + results.reaches.len();
         if count(results) >= MAX_RESULTS {
@@ -219,7 +258,7 @@ impl LateBacklogs {
         if entry.name == RESULTS {
             return self.note_result(entry.labels.metric_name(), entry.reach);
         }
-        let State { senders, is_stored } = &mut *self.0.lock();
+        let State { senders, is_stored, .. } = &mut *self.0.lock();
         if senders.len() < MAX_ENTRIES || senders.contains_key(&entry.name) {
             let late = entry.late_backlogs.iter().map(|times| (times.mint, times.maxt)).collect();
             let new = Sender { labels: entry.labels.to_map(), late, ..Sender::default() };

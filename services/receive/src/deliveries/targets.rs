@@ -5,7 +5,7 @@
 //! shows a queue that is stuck.
 
 use super::times::{MAX_INTERVAL, MAX_SKEW, MIN_PAUSE, QUEUE_SPREAD};
-use farview_head::record::SeriesId;
+use farview_head::record::{self, RecordWriter, SeriesId};
 use farview_head::{Selection, SeriesRef, Stream};
 use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange, is_stale_nan};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +21,8 @@ const OF_SCRAPES: [&str; 5] = [
 /// The metrics that all probers of the blackbox exporter have.
 const OF_PROBES: [&str; 4] =
     ["probe_success", "probe_duration_seconds", "probe_dns_lookup_time_seconds", "probe_ip_protocol"];
+/// The beginnings of the names of the metrics that agents have about themselves.
+const OF_AGENTS: [&str; 4] = ["prometheus_", "vmagent_", "alloy_", "otelcol_"];
 
 /// The labels of a sender, and the name of its shard or an empty string.
 pub(super) type Key = (Labels, String);
@@ -45,18 +47,30 @@ pub(super) struct Target<'a> {
 }
 
 /// Returns the times of the scrapes of each replica of a sender.
-pub(super) fn replica_times(all: &[Target<'_>]) -> Vec<TimeRange> {
+pub(super) fn replica_times<'a>(all: &[Target<'a>]) -> BTreeMap<&'a Labels, TimeRange> {
     let mut replicas: BTreeMap<&Labels, TimeRange> = BTreeMap::new();
     for target in all.iter().filter(|target| !target.series.has_ended()) {
         let times = replicas.entry(target.stream.external()).or_insert(TimeRange::EMPTY);
         *times = times.union(TimeRange::new(target.first(), target.last));
     }
-    replicas.into_values().collect()
+    replicas
+}
+
+/// Returns the replicas of each target, by job and instance.
+pub(super) fn by_name<'t, 'a>(all: &'t [Target<'a>]) -> BTreeMap<[&'a str; 2], Vec<&'t Target<'a>>> {
+    let mut replicas: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    all.iter().for_each(|target| replicas.entry([target.job(), target.instance()]).or_default().push(target));
+    replicas
+}
+
+/// Returns the stream of each replica of a sender.
+pub(super) fn streams<'a>(all: &[Target<'a>]) -> BTreeMap<&'a Labels, &'a Stream> {
+    all.iter().map(|target| (target.stream.external(), target.stream)).collect()
 }
 
 /// Sets [`Target::has_silent_replica`] for the targets of a sender.
 pub(super) fn note_silent_replicas(all: &mut [Target<'_>]) {
-    let oldest = replica_times(all).iter().map(|times| times.maxt).min();
+    let oldest = replica_times(all).values().map(|times| times.maxt).min();
     for target in all {
         target.has_silent_replica = oldest.is_some_and(|last| target.last - last > MIN_PAUSE);
     }
@@ -108,6 +122,27 @@ impl<'a> Target<'a> {
         let samples = samples_of(self.stream, &self.up?.id(), TimeRange::new(after + 1, self.last));
         let is_wanted = |value: &f64| if has_succeeded { *value > 0.0 } else { *value == 0.0 };
         Some(samples.timestamps[samples.values.iter().position(is_wanted)?])
+    }
+
+    /// Returns its scrapes in a range: the time in ms, and whether it has succeeded if this member can tell.
+    pub(super) fn scrapes(&self, range: TimeRange) -> Vec<(i64, Option<bool>)> {
+        let samples = samples_of(self.stream, &self.up.unwrap_or(self.series).id(), range);
+        let scrapes = samples.timestamps.into_iter().zip(samples.values).filter(|(_, value)| !is_stale_nan(*value));
+        scrapes.map(|(time, value)| (time, self.up.map(|_| value > 0.0))).collect()
+    }
+
+    /// Returns whether the series in `slots` show that another replica does not have this target.
+    pub(super) fn is_absent_from(&self, replica: &Stream, slots: Slots) -> bool {
+        let key = record::key(&self.series.labels().with(&Labels::from_pairs([(METRIC_NAME, "up")])));
+        slots.contains(RecordWriter::new(replica.external()).slot(&key))
+            && replica.last_sample(&record::id(&key)).is_none()
+    }
+
+    /// Returns whether it is an agent itself.
+    pub(super) fn is_agent(&self) -> bool {
+        let own = [Matcher::equal("job", self.job()), Matcher::equal("instance", self.instance())];
+        let found = self.stream.select(&own, TimeRange::ALL, Slots::ALL);
+        found.iter().any(|series| OF_AGENTS.iter().any(|prefix| series.metric_name().starts_with(prefix)))
     }
 
     /// Returns whether it has a stale marker at a time in ms, because it was removed.

@@ -1,19 +1,18 @@
 //! Finds the scrapes that only the silent agent of a pair may have.
 //!
-//! The other agent answers for a silent one, except where it has missed scrapes itself or has failed to reach a target. Rules wait for a gap
-//! in all its scrapes, and for a failure that begins with the silence, as when a zone is cut off. A later failure is probably that of the
-//! target. Rules go on then, but answers have an info.
+//! The other agent answers for a silent one, and answers have an info that says so. Rules wait where it cannot answer: for a gap in all its
+//! scrapes, for a target that it does not have, and for a failure that begins with the silence, as when a zone is cut off. A later failure is
+//! probably that of the target, so rules go on. [`super::silences`] checks that when the silent agent delivers.
 //!
 //! For example, `a` is silent from 12:00 on, and `b` restarts from 12:10 to 12:12. Rules wait for these two minutes until `a` returns.
 //!
 //! The invariant: all this is read from the series in memory, so it does not depend on when this member has started.
 
 use super::gaps::{by_job, common_gaps, several_scrapes};
-use super::late::Missed;
-use super::rhythm::interval_of;
-use super::targets::{Target, replica_times};
+use super::rhythm::{MAX_JOBS, interval_of};
+use super::targets::{Target, by_name, replica_times, streams};
 use super::times::{MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
-use farview_model::{TimeRange, TimeSet};
+use farview_model::{Labels, Slots, TimeRange, TimeSet};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The replicas of a target: the one that has stopped last among the silent ones, and those that run.
@@ -56,20 +55,18 @@ impl Replicas<'_, '_> {
 
 /// Returns the targets that have both a running replica and one that is more than [`QUEUE_SPREAD`] behind.
 fn divided<'t, 'a>(targets: &'t [Target<'a>], last_scrape: i64) -> Vec<Replicas<'t, 'a>> {
-    if replica_times(targets).iter().all(|times| last_scrape - times.maxt <= QUEUE_SPREAD) {
+    if replica_times(targets).values().all(|times| last_scrape - times.maxt <= QUEUE_SPREAD) {
         return Vec::new();
     }
     let recent = targets.iter().filter(|target| last_scrape - target.last() <= QUEUE_SPREAD);
     let recent = BTreeSet::from_iter(recent.map(|target| target.stream.external()));
-    let mut replicas: BTreeMap<[&str; 2], Vec<&Target<'_>>> = BTreeMap::new();
-    targets.iter().for_each(|target| replicas.entry([target.job(), target.instance()]).or_default().push(target));
     let divide = |all: Vec<&'t Target<'a>>| {
         let (running, silent): (Vec<_>, Vec<&Target<'_>>) =
             all.into_iter().partition(|one| recent.contains(one.stream.external()));
         let silent = silent.into_iter().max_by_key(|target| target.last()).filter(|one| !one.series.has_ended())?;
         (!running.is_empty()).then_some(Replicas { silent, running })
     };
-    replicas.into_values().filter_map(divide).collect()
+    by_name(targets).into_values().filter_map(divide).collect()
 }
 
 /// Returns the last scrape of a silent replica, if that one has reached a target that the others have failed to reach since then. When a
@@ -83,20 +80,12 @@ pub(super) fn end_of_only_replica(going: &[Target<'_>], last_scrape: i64) -> Opt
     divided(going, last_scrape).into_iter().filter(is_alone).map(|one| one.silent.last()).min()
 }
 
-/// Returns the last scrape of a silent replica that has run beside another one, in ms. Any other may only be a predecessor with another name.
-/// So may a twin, if as many replicas run as in its time.
-fn twin_silent_since(all: &[Target<'_>]) -> Option<i64> {
-    all.iter().find(|target| target.has_silent_replica)?;
-    let replicas = replica_times(all);
-    let newest = replicas.iter().map(|times| times.maxt).max()?;
-    let (silent, running): (Vec<TimeRange>, Vec<_>) =
-        replicas.iter().partition(|times| newest - times.maxt > MIN_PAUSE);
-    let is_twin = |own: &&TimeRange| {
-        let end = TimeRange::new(own.maxt - MAX_INTERVAL, own.maxt - MIN_PAUSE);
-        let count = replicas.iter().filter(|other| other.intersect(end) == end).count();
-        own.mint <= end.mint && running.len() < count
-    };
-    silent.iter().filter(is_twin).map(|times| times.maxt).min()
+/// Returns whether the next scrape of a replica is overdue. Its last one is `behind` that of the others, in ms.
+fn is_silent(replica: &Labels, behind: i64, all: &[Target<'_>]) -> bool {
+    let mut jobs = BTreeSet::new();
+    let own = all.iter().filter(|target| target.stream.external() == replica && jobs.insert(target.job()));
+    let mut intervals = [MAX_INTERVAL].into_iter().chain(own.take(MAX_JOBS).filter_map(interval_of));
+    behind > QUEUE_SPREAD && intervals.any(|interval| behind > interval + QUEUE_SPREAD)
 }
 
 /// Returns the gaps in the scrapes of the running replicas after a time, in ms.
@@ -119,36 +108,63 @@ fn gaps_after(targets: &[Target<'_>], since: i64) -> TimeSet {
     found
 }
 
-/// The scrapes that only a silent twin may have.
-pub(super) struct Unanswered {
-    /// The times for which rules wait.
-    pub(super) awaited: TimeSet,
-    /// The first failed scrape. If the twin delivers one for that time, results of rules may lack its samples.
-    pub(super) first_failure: Option<Missed>,
+/// The replicas of a sender that has a silent twin, each with the times of its scrapes.
+pub(super) struct Twins<'t, 'a> {
+    targets: &'t [Target<'a>],
+    pub(super) silent: BTreeMap<&'a Labels, TimeRange>,
+    running: BTreeMap<&'a Labels, TimeRange>,
+    /// The last scrape of the twin that has stopped first, in ms.
+    pub(super) since: i64,
+    /// The last scrape of all replicas, in ms.
+    newest: i64,
 }
 
-impl Unanswered {
-    /// Reads them from the targets of a sender, if it has a silent twin.
-    pub(super) fn of(targets: &[Target<'_>]) -> Option<Self> {
-        let mut awaited = gaps_after(targets, twin_silent_since(targets)?);
-        let mut first_failure = None;
-        let going = targets.iter().filter(|target| !target.series.has_ended());
-        for one in divided(targets, going.map(Target::last).max()?) {
-            let Some((times, interval)) = one.first_failure().zip(interval_of(one.silent)) else { continue };
-            // The sender has a backlog for as long as such a failure lasts.
-            if times.maxt < i64::MAX && one.is_immediate(times) {
-                awaited.add(times);
-            }
-            let around = (times.mint - 1, times.mint + interval + QUEUE_SPREAD);
-            let [job, instance] = [one.silent.job(), one.silent.instance()].map(str::to_owned);
-            first_failure = first_failure.into_iter().chain([Missed { around, job, instance, arrived: 0 }]).min();
-        }
-        Some(Self { awaited, first_failure })
+impl<'t, 'a> Twins<'t, 'a> {
+    /// Finds the silent replicas that have run beside another one. Any other may only be a predecessor with another name. So may a twin, if as
+    /// many replicas run as in its time.
+    pub(super) fn of(targets: &'t [Target<'a>]) -> Option<Self> {
+        let replicas = replica_times(targets);
+        let newest = replicas.values().map(|times| times.maxt).max()?;
+        let mut running = replicas.clone();
+        running.retain(|replica, times| !is_silent(replica, newest - times.maxt, targets));
+        let mut silent = replicas.clone();
+        silent.retain(|replica, own| {
+            let end = TimeRange::new(own.maxt - MAX_INTERVAL, own.maxt - MIN_PAUSE);
+            let count = replicas.values().filter(|other| other.intersect(end) == end).count();
+            !running.contains_key(replica) && own.mint <= end.mint && running.len() < count
+        });
+        let since = silent.values().map(|times| times.maxt).min()?;
+        Some(Self { targets, silent, running, since, newest })
     }
 
-    /// Returns the first of their times, in ms.
-    pub(super) fn since(&self) -> Option<i64> {
-        let failure = self.first_failure.iter().map(|failure| failure.around.0);
-        self.awaited.iter().map(|times| times.mint).chain(failure).min()
+    /// Returns the past times for which rules wait.
+    pub(super) fn awaited(&self) -> TimeSet {
+        let mut awaited = gaps_after(self.targets, self.since);
+        for one in divided(self.targets, self.newest) {
+            // The sender has a backlog for as long as such a failure lasts.
+            if let Some(times) = one.first_failure().filter(|times| times.maxt < i64::MAX && one.is_immediate(*times)) {
+                awaited.add(times);
+            }
+        }
+        awaited
+    }
+
+    /// Returns the last scrape of a target that only a silent twin has, if the next one was due before `last_scrape`. Times are in ms.
+    pub(super) fn end_of_own_target(&self, slots: Slots, last_scrape: i64) -> Option<i64> {
+        let is_running = |target: &&Target<'_>| self.running.contains_key(target.stream.external());
+        let streams = streams(self.targets);
+        let is_missing = |target: &&Target<'_>| {
+            let Some(twin) = self.silent.get(target.stream.external()) else { return false };
+            let is_due = |interval: i64| (twin.maxt..last_scrape).contains(&(target.last() + interval + QUEUE_SPREAD));
+            !target.series.has_ended()
+                // The others may not have found a target that has lived for seconds.
+                && target.last() - target.first() >= MIN_PAUSE
+                && interval_of(target).is_some_and(is_due)
+                && self.running.keys().any(|replica| target.is_absent_from(streams[replica], slots))
+                // Each agent may scrape itself under its own address.
+                && !target.is_agent()
+        };
+        let unanswered = by_name(self.targets).into_values().filter(|replicas| !replicas.iter().any(is_running));
+        unanswered.flatten().find(is_missing).map(Target::last)
     }
 }
