@@ -30,10 +30,13 @@ pub(crate) struct Streams {
 /// Returns whether the receivers of Thanos with the labels `other` may have shares of the series of a group. Their own label need not be a
 /// replica label of the compactor.
 fn may_share(group: &LabelMap, other: &LabelMap) -> bool {
-    match group.get(TENANT_LABEL) {
-        None => other == group,
-        tenant => other.get(TENANT_LABEL) == tenant && group.iter().all(|(name, value)| other.get(name) == Some(value)),
-    }
+    // If the label of the tenant has another name, the two may differ only in the label of a receiver.
+    let is_of_member = |(name, value): (&String, &String)| {
+        name.ends_with("replica") || name.starts_with("receive") || value.contains("receive")
+    };
+    let mut further = other.iter().filter(|(name, _)| !group.contains_key(*name));
+    group.iter().all(|(name, value)| other.get(name) == Some(value))
+        && (group.contains_key(TENANT_LABEL) || further.all(is_of_member))
 }
 
 impl Streams {
@@ -66,5 +69,20 @@ impl Streams {
         let fortnight = meta.min_time.div_euclid(FORTNIGHT);
         let is_divided = self.divided.get(&key.labels).is_some_and(|all| all.contains(&fortnight));
         if key.resolution > 0 || is_divided && !is_of_thanos_receiver(meta) { labels(meta) } else { &key.labels }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use farview_model::Labels;
+
+    #[test]
+    fn receivers_share_the_series_of_a_tenant_whatever_its_label_is_called() {
+        for label in [TENANT_LABEL, "team"] {
+            let of_thanos = Labels::from_pairs([("region", "eu"), (label, "a"), ("replica", "pod-0")]).to_map();
+            let group = |tenant| Labels::from_pairs([("region", "eu"), (label, tenant)]).to_map();
+            assert_eq!(["a", "b", ""].map(|tenant| may_share(&group(tenant), &of_thanos)), [true, false, false]);
+        }
     }
 }

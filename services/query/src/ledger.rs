@@ -29,7 +29,6 @@ mod tests;
 mod unknown;
 mod unseen;
 
-pub(crate) use coverage::is_of_receiver;
 pub use criteria::{Api, EndpointCriteria};
 pub use exchange::{Expectations, Refusal};
 pub use missing::Missing;

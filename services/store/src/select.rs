@@ -351,7 +351,7 @@ fn merged_by_thanos(blocks: &[(Arc<Block>, Arc<[Matcher]>)], range: TimeRange) -
     let times = all.reduce(TimeRange::union)?;
     let [from, until] = [times.mint, times.maxt].map(rfc3339);
     Some(Notice::info(format!(
-        "the compactor of Thanos has merged blocks of Farview's receivers between {from} and {until}; depending on its \
+        "the compactor of Thanos has merged blocks of Farview with others between {from} and {until}; depending on its \
          --deduplication flags, samples of these times are missing or doubled, and series are visible after their end"
     )))
 }

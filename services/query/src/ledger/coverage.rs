@@ -12,7 +12,7 @@
 use super::record::{CLOCK_TOLERANCE, Record, State, has_unknown_start, ranges};
 use super::{Announcement, Api, EndpointCriteria, Ledger, Missing, without};
 use farview_model::time::unix_millis;
-use farview_model::{Labels, Slots, TENANT_LABEL, TimeRange};
+use farview_model::{Labels, Slots, TimeRange, is_of_receiver};
 use farview_storeapi::{EndpointInfo, Role};
 use std::cell::LazyCell;
 use std::collections::HashMap;
@@ -245,13 +245,6 @@ fn may_be_replica(other: &EndpointInfo, record: &Record, labels: &Labels, origin
         (Role::Store, _) => !is_pushed && (origin.is_some() || labels.get("prometheus_replica").is_some()),
         _ => !is_pushed,
     }
-}
-
-/// Reports whether external labels are probably those of pushed series.
-pub(crate) fn is_of_receiver(labels: &Labels) -> bool {
-    labels.iter().any(|(name, value)| {
-        name == TENANT_LABEL || name.starts_with("receive") || name.ends_with("replica") && value.contains("receive")
-    })
 }
 
 fn describe(record: &Record, labels: Labels, gaps: Vec<TimeRange>) -> Missing {

@@ -9,8 +9,8 @@
 //! The invariant: only stores that are found by DNS cause a report. With fixed addresses, the configuration tells which stores there are.
 
 use super::record::{CLOCK_TOLERANCE, Record};
-use super::{Api, EndpointCriteria, Ledger, is_of_receiver};
-use farview_model::{Labels, TimeRange, TimeSet};
+use super::{Api, EndpointCriteria, Ledger};
+use farview_model::{Labels, TimeRange, TimeSet, is_of_receiver};
 use farview_storeapi::{Notice, TsdbInfo, times};
 use std::cell::LazyCell;
 use std::collections::HashMap;

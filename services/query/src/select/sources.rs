@@ -2,8 +2,7 @@
 //! chunk. Other services remove the replica labels and do not send the source, so that each of them is queried once for
 //! each replica that it announces.
 
-use crate::ledger::is_of_receiver;
-use farview_model::{Labels, MatchOp, Matcher, OpenDeletion, Samples, TimeRange};
+use farview_model::{Labels, MatchOp, Matcher, OpenDeletion, Samples, TimeRange, is_of_receiver};
 use farview_series::{AggrChunk, ChunkSeries, Source};
 use farview_storeapi::{EndpointInfo, Role, SelectRequest};
 use std::collections::BTreeSet;

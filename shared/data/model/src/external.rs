@@ -1,11 +1,21 @@
 //! External labels: labels that apply to all series of a Prometheus server or block without being stored in the series.
 
-use crate::{Labels, Matcher};
+use crate::{Labels, Matcher, TENANT_LABEL};
 
 /// Returns the shard in the value of a replica label. The Prometheus Operator names its pods `NAME-shard-N-REPLICA`, and those of the first shard
 /// `NAME-REPLICA`.
 pub fn operator_shard(replica: &str) -> Option<u32> {
     replica.rsplit_once("shard-")?.1.split_once('-')?.0.parse().ok()
+}
+
+/// Reports whether external labels are probably those of pushed series. The label of the tenant can have another name.
+pub fn is_of_receiver(labels: &Labels) -> bool {
+    labels.iter().any(|(name, value)| {
+        name == TENANT_LABEL
+            || value == "default-tenant"
+            || name.starts_with("receive")
+            || name.ends_with("replica") && value.contains("receive")
+    })
 }
 
 /// Labels that are added to all series of one source. They replace labels of a series with the same name.

@@ -43,7 +43,7 @@ pub use backoff::backoff;
 pub use budget::{Budget, BudgetExceeded, Reservation};
 pub use deletion::{Deletion, OpenDeletion};
 pub use error::ErrorKind;
-pub use external::{ExternalLabels, operator_shard};
+pub use external::{ExternalLabels, is_of_receiver, operator_shard};
 pub use histogram::{CounterResetHint, FloatHistogram, HistogramError, HistogramMean, HistogramSum, Span};
 pub use labels::{Labels, LabelsBuilder, LabelsPacker};
 pub use matcher::{MatchOp, Matcher, MatcherError, metric_of};

@@ -1,8 +1,9 @@
 //! Filters that select the blocks of a bucket to use. They look only at metadata, and record why they exclude a block.
 
+use crate::inventory::provenance::is_of_thanos_receiver;
 use crate::inventory::state::replacements;
 use crate::{BlockId, BlockState, FetchedBlock, Inventory};
-use farview_model::{Labels, LabelsBuilder, RelabelConfig, TimeRange};
+use farview_model::{Labels, LabelsBuilder, RelabelConfig, TimeRange, is_of_receiver};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -86,7 +87,8 @@ pub fn by_relabelling_like(
     let mut of_receivers: BTreeMap<Labels, BTreeMap<String, BTreeSet<Labels>>> = BTreeMap::new();
     for block in others.values().filter(|_| !rules.is_empty()) {
         let labels = block.meta.external_labels().labels().clone();
-        let Some(pod) = labels.get("receive_replica").or(labels.get("tenant_id").and(labels.get("replica"))) else {
+        let replica = labels.get("replica").filter(|_| is_of_receiver(&labels) || is_of_thanos_receiver(&block.meta));
+        let Some(pod) = labels.get("receive_replica").or(replica) else {
             continue;
         };
         let stateful_set = pod.trim_end_matches(|c: char| c.is_ascii_digit()).to_owned();

@@ -3,7 +3,7 @@
 use crate::input::{BlockReader, InputChunk};
 use crate::{CompactionError, Overlap};
 use farview_block::BlockId;
-use farview_model::{Labels, Samples, TENANT_LABEL, TimeRange};
+use farview_model::{Labels, Samples, TimeRange, is_of_receiver};
 use farview_series::{AggrChunk, ChunkData, DedupFunc, Source, combine_replicas};
 use farview_tsdb::ChunkError;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl Joiner {
             Arc::new(Source { replica, resolution: input.resolution, endpoint: String::new(), is_of_thanos_receiver })
         };
         // Receivers may have only shares of a series. Penalties would drop some of their samples, and hide the scrape interval.
-        let is_pushed = inputs.iter().any(|input| input.external.get(TENANT_LABEL).is_some());
+        let is_pushed = inputs.iter().any(|input| input.is_of_thanos_receiver || is_of_receiver(&input.external));
         Self {
             overlap: if is_pushed && overlap == Overlap::Penalty { Overlap::Fill } else { overlap },
             blocks: inputs.iter().map(|input| input.block).collect(),

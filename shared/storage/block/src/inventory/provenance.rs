@@ -4,7 +4,7 @@ use super::metric_set::MetricSet;
 use crate::lineage::edits;
 use crate::rollups::description::Description;
 use crate::{BlockId, BlockMeta};
-use farview_model::{TENANT_LABEL, TimeRange};
+use farview_model::{TimeRange, is_of_receiver};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value, json};
@@ -12,6 +12,8 @@ use std::collections::BTreeSet;
 
 /// The time of which a receiver makes a block, in ms.
 const WINDOW: i64 = 2 * 3_600_000;
+/// The time of which an import makes a block by default, in ms.
+const DAY: i64 = 12 * WINDOW;
 
 /// The extension `farview` in the section `thanos` of `meta.json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -198,23 +200,33 @@ pub fn is_of_thanos_receiver(meta: &BlockMeta) -> bool {
     }
     let provenance = Provenance::of(meta);
     // The compactor of Thanos keeps no such record.
-    provenance.thanos_receiver || provenance.result != Some(meta.ulid) && thanos.labels.contains_key(TENANT_LABEL)
+    provenance.thanos_receiver
+        || provenance.result != Some(meta.ulid) && is_of_receiver(meta.external_labels().labels())
 }
 
 /// Returns the times of [`Provenance::merged_by_thanos`], also for a block that Thanos' compactor has made.
 ///
 /// The source of a block of Farview's receivers has the start of its window as its time. Two of them for one window are those of a pair of
-/// senders. That of a receiver of Thanos was created after its samples.
+/// senders. That of a receiver of Thanos was created after its samples. The labels need not show a receiver. The sources of an import
+/// look alike, but they are the only ones of their day.
 pub fn merged_by_thanos(meta: &BlockMeta) -> TimeRange {
     let provenance = Provenance::of(meta);
     let stored = provenance.merged_by_thanos.map(|(mint, maxt)| TimeRange::new(mint, maxt));
-    let is_of_thanos = provenance.result != Some(meta.ulid)
-        && meta.thanos.as_ref().is_some_and(|own| own.source.0 == "compactor" && own.labels.contains_key(TENANT_LABEL));
+    let is_of_thanos =
+        provenance.result != Some(meta.ulid) && meta.thanos.as_ref().is_some_and(|own| own.source.0 == "compactor");
     let times = meta.compaction.sources.iter().filter(|_| is_of_thanos).map(|source| source.time());
-    let (mut windows, others): (Vec<i64>, Vec<_>) = times.partition(|time| time % WINDOW == 0);
-    windows.sort_unstable();
-    let last_of_thanos = others.into_iter().max();
-    let merged = windows.chunk_by(|a, b| a == b).filter(|same| same.len() > 1 || Some(same[0]) <= last_of_thanos);
+    let mut times = Vec::from_iter(times);
+    times.sort_unstable();
+    let last_of_thanos = times.iter().copied().rfind(|time| time % WINDOW != 0);
+    let is_imported = |start: i64| {
+        let next = times.get(times.partition_point(|time| *time <= start));
+        start % DAY == 0
+            && meta.max_time > start + WINDOW
+            && next.is_none_or(|next| *next >= start + DAY)
+            && !is_of_receiver(meta.external_labels().labels())
+    };
+    let windows = times.chunk_by(|a, b| a == b).filter(|same| same[0] % WINDOW == 0 && !is_imported(same[0]));
+    let merged = windows.filter(|same| same.len() > 1 || Some(same[0]) <= last_of_thanos);
     let merged = merged.map(|same| TimeRange::new(same[0], same[0] + WINDOW - 1));
     merged.chain(stored).reduce(TimeRange::union).unwrap_or(TimeRange::EMPTY)
 }
@@ -258,12 +270,15 @@ mod tests {
             (&[WINDOW, WINDOW, 2 * WINDOW], first),
             (&[WINDOW - 5, WINDOW, 2 * WINDOW], TimeRange::EMPTY),
             (&[5, 5, WINDOW + 5], TimeRange::EMPTY),
+            (&[DAY, DAY + 5], TimeRange::new(DAY, DAY + WINDOW - 1)),
+            (&[DAY, DAY, 2 * DAY, 2 * DAY, 3 * DAY + 5], TimeRange::EMPTY),
         ] {
             let mut meta = BlockMeta::clone(&block(3, &[]).meta);
+            meta.max_time = 4 * DAY;
             meta.compaction.sources = times.iter().map(|time| BlockId::generate_at(*time)).collect();
             let thanos = meta.thanos.get_or_insert_default();
             thanos.source.0 = "compactor".to_owned();
-            thanos.labels = crate::lineage::LabelMap::from([(TENANT_LABEL.to_owned(), "a".to_owned())]).into();
+            thanos.labels = crate::lineage::LabelMap::from([("team".to_owned(), "a".to_owned())]).into();
             let result_of = |inputs: &[&BlockMeta]| {
                 let mut result = meta.clone();
                 Provenance::derive(id(3), inputs, Operation::Merge).store(&mut result);
