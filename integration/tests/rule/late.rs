@@ -136,3 +136,23 @@ async fn results_that_may_lack_a_late_backlog_have_an_info_also_from_the_cache_a
     assert!(has_info(&all, "hourly offset -50m").await, "for as long as the range of that rule");
     assert!(!has_info(&all, "cluster:up offset -50m").await);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_declaration_outlasts_all_services_so_that_the_return_of_its_data_is_noticed() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut all, url) = silent_cluster(dir.path()).await;
+    let warning = all.query("up", &[]).await.unwrap().warnings().remove(0);
+    let request = farview_integration::process::http().post(format!("{}/api/v1/endpoints/gone", all.url()));
+    let address = warning.split(' ').nth(1).unwrap();
+    request.form(&[("address", address)]).send().await.unwrap().error_for_status().unwrap();
+    let object = dir.path().join("bucket/farview/journal/receive/declared-gone.json");
+    until("the declaration is stored", async || object.exists()).await;
+    all.kill().await.unwrap();
+    all.restart().unwrap();
+    all.ready().await.unwrap();
+    let has_info = |answer: &Answer| answer.infos().iter().any(|text| text.contains("has delivered a backlog"));
+    assert!(!has_info(&all.query("cluster:up[1h]", &[]).await.unwrap()));
+    let backlog = Vec::from_iter((0..10).rev().map(|minutes| now() - minutes * 60_000));
+    push_zeros(&url, &[("search_health", "logs"), ("up", "west")], backlog).await;
+    all.until("cluster:up[1h]", &[], "the info", has_info).await.unwrap();
+}

@@ -7,6 +7,9 @@ pub struct InfoRequest {
     /// Asks a receiver of Farview to store and announce these entries about late backlogs. Other servers ignore this field.
     #[prost(message, repeated, tag = "1001")]
     pub farview_late_backlogs: ::prost::alloc::vec::Vec<FarviewSender>,
+    /// Asks a receiver, ruler or query service of Farview to keep and announce these entries. Other servers ignore this field.
+    #[prost(message, repeated, tag = "1002")]
+    pub farview_abandoned: ::prost::alloc::vec::Vec<FarviewAbandoned>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct InfoResponse {
@@ -140,6 +143,27 @@ pub struct FarviewInfo {
     /// Set by stores: the times of the blocks in the bucket that --min-time and --max-time leave to other stores.
     #[prost(message, repeated, tag = "1113")]
     pub other_times: ::prost::alloc::vec::Vec<TsdbInfo>,
+    /// Set by receivers, rulers and query services.
+    #[prost(message, repeated, tag = "1114")]
+    pub abandoned: ::prost::alloc::vec::Vec<FarviewAbandoned>,
+}
+/// Data that were missing when their endpoint or sender was declared gone. Times are in Unix ms.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FarviewAbandoned {
+    /// The time of the declaration, which is also its ID.
+    #[prost(int64, tag = "1")]
+    pub declaration: i64,
+    /// The address of the endpoint, or the name of the sender.
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub component: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub labels: ::core::option::Option<super::LabelSet>,
+    #[prost(int64, tag = "5")]
+    pub since: i64,
+    #[prost(int64, optional, tag = "6")]
+    pub returned: ::core::option::Option<i64>,
 }
 /// The part of the blocks that a store selects with the action hashmod.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -212,7 +236,7 @@ pub struct FarviewSender {
     /// For each gap that a silent replica may fill: its first and its last time.
     #[prost(int64, repeated, tag = "13")]
     pub awaited_gaps: ::prost::alloc::vec::Vec<i64>,
-    /// The first time at which only a silent replica may have scraped a target.
+    /// The last scrape of a silent replica, for which the others answer.
     #[prost(int64, optional, tag = "14")]
     pub unanswered_since: ::core::option::Option<i64>,
 }

@@ -62,7 +62,9 @@ impl Probe for InfoProbe {
         let channel = self.calls.measure(channel, &address.to_string());
         let list_after = self.list_after.load(Ordering::Relaxed);
         let late_backlogs = self.ledger.read().unstored_backlogs(&address.to_string());
-        let options = InfoOptions { max_message_bytes: Some(self.max_message_bytes), list_after, late_backlogs };
+        let abandoned = self.ledger.read().unstored_abandoned(&address.to_string());
+        let options =
+            InfoOptions { max_message_bytes: Some(self.max_message_bytes), list_after, late_backlogs, abandoned };
         let mut info = EndpointInfo::request(channel, options).await?;
         // Stores of Farview announce which of them have the same data. A configured group states the same about other
         // endpoints.

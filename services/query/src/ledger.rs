@@ -6,7 +6,7 @@
 //! records and declarations (`exchange`). `coverage` compares the records with the endpoints that a request can use.
 //! `senders` does the same for those who push samples to receivers, and `rulers` for the results of rules. `takeover` follows data from Thanos to
 //! Farview and back, and `unseen` finds the receivers and rulers that only the bucket tells of. `partitions` and `hash_shards` do that for stores.
-//! `late_backlogs` names the results of rules that were stored before a sender had delivered, and `returns` does that for endpoints.
+//! `late_backlogs` names the results of rules that were stored before a sender had delivered, and `returns` does that for data that were declared gone.
 //!
 //! The ledger does no I/O and reads no clock, so that simulations can use it.
 
@@ -130,7 +130,7 @@ pub struct Ledger {
     /// Endpoints that are unavailable, and data that available ones no longer announce. The most recent ones are first.
     absent: Vec<Record>,
     declarations: Vec<Declaration>,
-    abandoned: Vec<returns::Abandoned>,
+    abandoned: Vec<farview_storeapi::Abandoned>,
     /// By their names.
     senders: BTreeMap<String, senders::Sender>,
     /// The senders whose backlogs came too late for rules, as the receivers announce them.
@@ -218,6 +218,9 @@ impl Ledger {
         let mut before = std::mem::take(&mut self.present);
         let mut arrived = Vec::new();
         for (address, info) in available(names).into_iter().collect::<BTreeMap<_, _>>() {
+            if before.get(&address).map_or(&[][..], |(_, known)| &known.abandoned) != info.abandoned {
+                self.add_abandoned(info.abandoned.clone(), now);
+            }
             let mut record = match before.remove(&address) {
                 Some((record, known)) if Arc::ptr_eq(&known, &info) => record,
                 Some((previous, _))

@@ -357,6 +357,7 @@ impl farview_bootstrap::App for App {
                 instance_id,
                 bucket_id: membership.bucket_id,
                 inherited: membership.inherited.clone(),
+                abandoned: membership.abandoned.clone(),
             }))
             .add_service(ExemplarsServer::new(metadata.clone()))
             .add_service(MetadataServer::new(metadata.clone()))

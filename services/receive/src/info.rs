@@ -21,6 +21,7 @@ pub(crate) struct ReceiverInfo {
     pub(crate) bucket_id: u64,
     /// See [`farview_member::Membership::inherited`].
     pub(crate) inherited: farview_member::Inheritance,
+    pub(crate) abandoned: farview_member::AbandonedList,
 }
 
 /// Returns the time before which a new journal has no samples, in ms. The bucket may have earlier ones from the receivers of Thanos.
@@ -37,7 +38,8 @@ fn first_sample(journal: &Journal) -> i64 {
 impl Info for ReceiverInfo {
     async fn info(&self, request: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
         let Receiver { journal, rules, deliveries, .. } = &*self.receiver;
-        for entry in request.into_inner().farview_late_backlogs {
+        let request = request.into_inner();
+        for entry in request.farview_late_backlogs {
             deliveries.late.adopt(&SenderInfo::from_proto(entry), journal.now());
         }
         let mut shards = self.shards.info();
@@ -83,6 +85,7 @@ impl Info for ReceiverInfo {
             data_version: if journal.is_open() { JournalTimeline::version(shards.slots) } else { 0 },
             shards: journal.is_open().then_some(shards),
             senders,
+            abandoned: self.abandoned.exchange(request.farview_abandoned, journal.now()),
             ..EndpointInfo::default()
         };
         Ok(Response::new(info.to_proto()))

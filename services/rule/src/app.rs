@@ -239,6 +239,7 @@ impl farview_bootstrap::App for App {
         if let Err(error) = std::fs::create_dir_all(&results.data_dir) {
             tracing::info!(%error, "cannot create --data-dir, so firing alerts are not saved on this machine");
         }
+        let abandoned = membership.abandoned.clone();
         let volume = membership.inherited.clone().map(|state| Volume::new(config.results.data_dir.clone(), state));
         let earlier = Arc::new(EarlierLabels::open(&results.data_dir, &external, replica_labels));
         let history = History {
@@ -342,6 +343,7 @@ impl farview_bootstrap::App for App {
                 external,
                 instance_id,
                 bucket_id,
+                abandoned,
                 catch_up,
                 board: manager.board(),
                 has_started: Default::default(),

@@ -22,8 +22,8 @@ use farview_proto::thanos::info::info_server::{Info, InfoServer};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse};
 use farview_storeapi::federated::{Caller, FederatedApis, FederatedServer, WithWarnings};
 use farview_storeapi::{
-    AnswerLimits, AnswerWriter, EndpointInfo, Frame, LabelsAnswer, LabelsRequest, PartialResponse, Role, SelectRequest,
-    SelectStream, Stop, Store, StoreError, StoreInfo, StoreServer, TsdbInfo,
+    Abandoned, AnswerLimits, AnswerWriter, EndpointInfo, Frame, LabelsAnswer, LabelsRequest, PartialResponse, Role,
+    SelectRequest, SelectStream, Stop, Store, StoreError, StoreInfo, StoreServer, TsdbInfo,
 };
 use farview_storeapi::{fingerprints, server};
 use std::collections::BTreeMap;
@@ -197,6 +197,20 @@ impl Grpc {
         Ok(LabelsAnswer { values, warnings })
     }
 
+    /// Takes those entries of a query service above this one that may be about its endpoints.
+    fn adopt_abandoned(&self, entries: impl Iterator<Item = Abandoned>) {
+        let selector_labels = &self.engine.fanout.selector_labels;
+        let mut own = Vec::new();
+        for entry in entries.filter(|one| Labels::from_pairs(&one.labels).includes(selector_labels)) {
+            // The endpoint may or may not have these labels itself.
+            let labels = Labels::from_pairs(&entry.labels).without(|name| selector_labels.get(name).is_some());
+            own.extend([Abandoned { labels: labels.to_map(), ..entry.clone() }, entry]);
+        }
+        if !own.is_empty() && self.tenancy.enforced_label.is_none() {
+            self.endpoints.current_ledger().add_abandoned(own, farview_host::now());
+        }
+    }
+
     /// Returns the announcement of this service: the labels and times of all available endpoints, and of missing data
     /// that are still expected.
     fn info(&self) -> EndpointInfo {
@@ -218,6 +232,7 @@ impl Grpc {
         info.rollups = self.endpoints.rollups();
         // The rules above this service have lacked these data too.
         info.senders = self.endpoints.ledger().returned_endpoints().collect();
+        info.abandoned = self.endpoints.ledger().abandoned().to_vec();
         let mut range = TimeRange::EMPTY;
         let mut tsdbs = Vec::new();
         let endpoints = self.endpoints.all();
@@ -259,6 +274,7 @@ impl Grpc {
             tsdbs.iter_mut().for_each(|tsdb| tsdb.labels = tsdb.labels.with(selector_labels));
             info.missing.iter_mut().for_each(|missing| missing.labels = missing.labels.with(selector_labels));
             info.senders.iter_mut().for_each(|sender| sender.labels = sender.labels.with(selector_labels));
+            info.abandoned.iter_mut().for_each(|one| one.labels.extend(selector_labels.to_map()));
             if info.label_sets.is_empty() {
                 info.label_sets.push(selector_labels.clone());
             }
@@ -274,6 +290,7 @@ impl Grpc {
             info.notices.clear();
             info.buckets.clear();
             info.senders.clear();
+            info.abandoned.clear();
             info.deleting_stores.clear();
         }
         info.label_sets.sort_unstable();
@@ -292,7 +309,8 @@ pub(crate) struct Services(pub(crate) Arc<Grpc>);
 
 #[async_trait]
 impl Info for Services {
-    async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
+    async fn info(&self, request: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
+        self.0.adopt_abandoned(request.into_inner().farview_abandoned.into_iter().map(Abandoned::from_proto));
         Ok(Response::new(self.0.info().to_proto()))
     }
 }

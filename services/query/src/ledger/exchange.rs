@@ -1,12 +1,11 @@
 //! Declarations that an endpoint is gone for good, and the expectations that query services share with each other.
 
 use super::record::{Record, State};
-use super::returns::Abandoned;
 use super::senders::Sender;
 use super::{Api, DECLARATIONS_FOR, Ledger, NOTICE_TIME, elapsed, pseudonym};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange, TimeSet};
-use farview_storeapi::{EndpointInfo, RuleSet};
+use farview_storeapi::{Abandoned, EndpointInfo, RuleSet};
 use serde::{Deserialize, Serialize};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -213,6 +212,7 @@ impl Ledger {
         for Declaration { address, id, at, .. } in
             Vec::from_iter(self.declarations.iter().filter(|one| !one.is_applied).cloned())
         {
+            self.abandon_sender(&address, id, now);
             if self.absent.iter().any(|record| record.address == address) {
                 self.abandon(&address, (id, at), now);
             }

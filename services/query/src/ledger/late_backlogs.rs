@@ -64,7 +64,7 @@ impl Ledger {
         };
         // These include the endpoints of the query services below this one.
         let endpoints = self.late_backlogs.iter().filter(|info| SenderInfo::address_in(&info.name).is_some());
-        let mut all = Vec::from_iter(self.returned_senders().chain(endpoints.cloned()));
+        let mut all = Vec::from_iter(self.returned_endpoints().chain(endpoints.cloned()));
         all.retain(|sender| !sender.late_backlogs.iter().all(|times| is_stored(&sender.name, times)));
         if info.senders.iter().all(|sender| sender.late_backlogs.is_empty()) {
             return all;

@@ -1,4 +1,4 @@
-//! Notices when an endpoint returns after it was declared gone for good.
+//! Notices when an endpoint or a sender returns after it was declared gone for good.
 //!
 //! Rules stop waiting for such an endpoint, and their stored results cannot be replaced. Its data then count as a
 //! [late backlog](super::late_backlogs).
@@ -6,33 +6,16 @@
 //! For example, the sidecar of `west` is lost at 12:00, is declared gone at 12:30, and answers again at 14:00. Recorded series and alerts
 //! from 12:00 to 14:00 get the info. They get none if a replica has answered for it, or if it returns with an empty disk.
 //!
-//! The invariant: siblings exchange their entries, and receivers store those that have returned, so the info outlasts a query service.
+//! The invariant: the entries outlast all query services. Receivers and rulers store them, and each query service gets them back with their
+//! announcements. A query service without such endpoints exchanges them with the query services above it, and with its siblings.
 
 use super::coverage::Announcements;
 use super::record::{CLOCK_TOLERANCE, Record, is_open};
-use super::{Api, DECLARATIONS_FOR, EndpointCriteria, Ledger, Missing, NOTICE_TIME, elapsed, without};
+use super::{Api, EndpointCriteria, Ledger, Missing, NOTICE_TIME, elapsed, without};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
-use farview_storeapi::{Role, SenderInfo};
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use farview_storeapi::{Abandoned, Role, SenderInfo};
 use std::time::SystemTime;
-
-/// Maximum number of entries. The oldest ones are dropped.
-const MAX_ENTRIES: usize = 1_000;
-
-/// Data that were missing when their endpoint was declared gone. Times are in Unix ms.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Abandoned {
-    address: String,
-    /// The ID of the declaration.
-    declaration: i64,
-    component: String,
-    labels: BTreeMap<String, String>,
-    /// The time since which they are missing, but not before the first sample with which they have returned.
-    since: i64,
-    returned: Option<i64>,
-}
 
 impl Ledger {
     /// Remembers the missing data of an endpoint, before the declaration with this ID and time takes effect.
@@ -59,15 +42,24 @@ impl Ledger {
         self.add_abandoned(entries.collect(), now);
     }
 
-    /// Adds entries of this service or of a sibling, and drops those that have expired.
-    pub(super) fn add_abandoned(&mut self, entries: Vec<Abandoned>, now: SystemTime) {
-        let oldest = unix_millis(now) - DECLARATIONS_FOR.as_millis() as i64;
-        let key = |one: &Abandoned| (std::cmp::Reverse(one.declaration), one.address.clone(), one.labels.clone());
-        self.abandoned.extend(entries);
-        self.abandoned.retain(|one| one.returned.is_some() || one.declaration >= oldest);
-        self.abandoned.sort_by_cached_key(|one| (key(one), std::cmp::Reverse(one.returned), one.since));
-        self.abandoned.dedup_by_key(|one| key(one));
-        self.abandoned.truncate(MAX_ENTRIES);
+    /// Adds entries of this service or of another one, and drops those that have expired.
+    pub(crate) fn add_abandoned(&mut self, entries: Vec<Abandoned>, now: SystemTime) {
+        Abandoned::merge(&mut self.abandoned, entries, unix_millis(now));
+    }
+
+    pub(crate) fn abandoned(&self) -> &[Abandoned] {
+        &self.abandoned
+    }
+
+    /// Returns the entries that the endpoint at an address lacks. A query service needs only those whose return it may notice.
+    pub(crate) fn unstored_abandoned(&self, address: &str) -> Vec<Abandoned> {
+        let Some((_, info)) = self.present.get(address) else { return Vec::new() };
+        let is_needed = |one: &&Abandoned| match info.role() {
+            Role::Receive | Role::Rule => info.shards.is_some(),
+            Role::Query => one.returned.is_none(),
+            _ => false,
+        };
+        self.abandoned.iter().filter(is_needed).filter(|one| !info.abandoned.contains(one)).cloned().collect()
     }
 
     /// Looks for abandoned data in the available endpoints. A query service can return before its sidecars.
@@ -87,12 +79,15 @@ impl Ledger {
         }
     }
 
-    /// Describes the endpoints that have returned with data, as senders with a late backlog.
+    /// Describes the data that have returned, as late backlogs.
     pub(crate) fn returned_endpoints(&self) -> impl Iterator<Item = SenderInfo> {
         self.abandoned.iter().filter_map(|one| {
             let returned = one.returned.filter(|returned| *returned > one.since)?;
             let labels = without(&Labels::from_pairs(&one.labels), &self.replica_labels);
-            let name = format!("{}@{:08x}", one.address, labels.hash64() as u32);
+            let name = match one.component == SenderInfo::COMPONENT {
+                true => one.address.clone(),
+                false => format!("{}@{:08x}", one.address, labels.hash64() as u32),
+            };
             let late_backlogs = vec![TimeRange::new(one.since, returned)];
             Some(SenderInfo { name, labels, late_backlogs, ..SenderInfo::default() })
         })

@@ -11,7 +11,7 @@
 use super::{EndpointCriteria, Ledger, Missing};
 use farview_model::time::{rfc3339_seconds, unix_millis};
 use farview_model::{Labels, METRIC_NAME, TimeRange, TimeSet};
-use farview_storeapi::SenderInfo;
+use farview_storeapi::{Abandoned, SenderInfo};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -44,9 +44,6 @@ pub(super) struct Sender {
     interval: i64,
     /// The last time at which its delay was not normal.
     behind_at: Option<i64>,
-    /// The times for which rules have not waited, because it was declared gone and has delivered after all.
-    #[serde(skip)]
-    returns: BTreeMap<i64, i64>,
     #[serde(skip)]
     backlog_after: Option<i64>,
     /// See [`SenderInfo::is_backlog_new`].
@@ -116,20 +113,9 @@ impl Sender {
         self.other_labels.extend(others.into_iter().map(Labels::to_map));
     }
 
-    /// Adds an entry to [`Self::returns`], or extends the one that it continues.
-    fn record_return(&mut self, from: i64, until: i64) {
-        let earlier = self.returns.range(..=from).next_back().filter(|(_, end)| **end >= from);
-        let end = self.returns.entry(earlier.map_or(from, |(start, _)| *start)).or_default();
-        *end = until.max(*end);
-    }
-
-    fn late_backlogs(&self, name: &str) -> Option<SenderInfo> {
-        (!self.returns.is_empty()).then(|| SenderInfo {
-            name: name.to_owned(),
-            labels: self.labels.clone(),
-            late_backlogs: self.returns.iter().map(|(from, until)| TimeRange::new(*from, *until)).collect(),
-            ..SenderInfo::default()
-        })
+    /// Returns the time up to which it has delivered.
+    fn progress(&self) -> Option<i64> {
+        self.backlog_after.or(self.last_scrape)
     }
 
     fn delay(&self, now: i64) -> i64 {
@@ -179,7 +165,7 @@ impl Sender {
         // A gap after the time `gone` can stop rules again.
         let gaps = self.awaited_gaps.iter().map(|gap| gap.mint);
         let arrived = self.unanswered_since.into_iter().chain(gaps).find(|time| Some(*time) > gone)?;
-        let problem = "one of its agents is silent, and the others have missed or failed scrapes since then".to_owned();
+        let problem = "one of its agents is silent, so scrapes that only this one has are missing".to_owned();
         self.behind(gone, now).is_none().then_some(Outstanding { arrived, until: i64::MAX, problem })
     }
 
@@ -215,29 +201,38 @@ impl Ledger {
                 self.senders.insert(info.name.clone(), Sender { labels: info.labels.clone(), ..Sender::default() });
             }
         }
-        let gone = self.senders.iter().filter_map(|(name, sender)| {
-            let arrived = sender.behind(None, now)?.arrived;
-            Some((name.clone(), arrived)).filter(|_| self.is_gone(name, arrived))
-        });
-        let gone = BTreeMap::from_iter(gone);
         self.senders.retain(|name, sender| {
+            let before = sender.progress();
             sender.update(announced.get(name.as_str()).map_or(&[], Vec::as_slice), now);
-            let progress = sender.backlog_after.or(sender.last_scrape);
-            if let Some(arrived) = gone.get(name).filter(|arrived| progress > Some(**arrived)) {
-                sender.record_return(*arrived, now);
+            for one in self.abandoned.iter_mut().filter(|one| one.address == *name) {
+                // Rules wait for it again when it has delivered the time of the declaration.
+                let is_catching_up = before.is_some_and(|time| time <= one.declaration) && sender.progress() > before;
+                if sender.progress() > Some(one.since) && (one.returned.is_none() || is_catching_up) {
+                    one.returned = Some(now);
+                }
             }
             if let Some(last) = sender.last_scrape.take_if(|last| now.saturating_sub(*last) >= EXPECTED_FOR) {
                 let last_scrape = rfc3339_seconds(last);
                 tracing::warn!(name, labels = %sender.labels, last_scrape, "a silent sender is no longer expected");
             }
-            sender.last_scrape.is_some() || sender.backlog_after.is_some() || !sender.returns.is_empty()
+            sender.progress().is_some()
         });
-        self.late_backlogs.extend(Vec::from_iter(self.returned_senders().chain(self.returned_endpoints())));
+        self.late_backlogs.extend(Vec::from_iter(self.returned_endpoints()));
     }
 
-    /// Describes the senders with [returns](Sender::returns).
-    pub(super) fn returned_senders(&self) -> impl Iterator<Item = SenderInfo> {
-        self.senders.iter().filter_map(|(name, sender)| sender.late_backlogs(name))
+    /// Remembers the outstanding samples of a sender that the declaration with this ID gives up. See [`super::returns`].
+    pub(super) fn abandon_sender(&mut self, name: &str, declaration: i64, now: SystemTime) {
+        let Some(sender) = self.senders.get(name) else { return };
+        let outstanding = sender.behind(None, unix_millis(now)).or_else(|| sender.delayed(None, unix_millis(now)));
+        let entry = outstanding.filter(|one| self.is_gone(name, one.arrived)).map(|one| Abandoned {
+            declaration,
+            address: name.to_owned(),
+            component: SenderInfo::COMPONENT.to_owned(),
+            labels: sender.labels.to_map(),
+            since: one.arrived,
+            returned: None,
+        });
+        self.add_abandoned(Vec::from_iter(entry), now);
     }
 
     /// Reports whether a sender was declared gone after it had delivered up to a time, in ms.
@@ -448,6 +443,20 @@ mod tests {
             assert_eq!(ledger.unstored_backlogs("r:1"), []);
             assert_eq!([99, 100, 121, 122].map(|minute| has_info(ledger, minute)), [false, true, true, false]);
         }
+    }
+
+    #[test]
+    fn the_return_of_a_sender_is_noticed_after_all_query_services_have_restarted() {
+        let mut first = ledger(0);
+        announce(&mut first, 110, vec![west(100)]);
+        first.forget("west", at(111)).unwrap();
+        let mut restarted = ledger(115);
+        restarted.add_abandoned(first.unstored_abandoned("r:1"), at(115));
+        for (minute, last) in [(115, 100), (120, 120), (121, 121)] {
+            announce(&mut restarted, minute, vec![west(last)]);
+        }
+        let times = Vec::from_iter(restarted.returned_endpoints().flat_map(|info| info.late_backlogs));
+        assert_eq!(times, [TimeRange::new(100 * MINUTE, 120 * MINUTE)]);
     }
 
     fn west(minute: i64) -> SenderInfo {

@@ -1264,3 +1264,21 @@ fn a_query_service_that_was_declared_gone_can_return_before_its_sidecar() {
     });
     assert_eq!(counts, [1, 0]);
 }
+
+#[test]
+fn a_ruler_keeps_a_declaration_while_all_query_services_restart() {
+    let ruler = |abandoned| {
+        let shards = Some(farview_storeapi::ShardsInfo::default());
+        up("r:1", EndpointInfo { component: "rule".to_owned(), shards, abandoned, ..EndpointInfo::default() })
+    };
+    let mut first = Service::new();
+    first.set("rulers", [ruler(Vec::new())]).set("sidecars", [sidecar("a:1", "west/a"), sidecar("b:1", "east/a")]);
+    first.set("sidecars", [sidecar("b:1", "east/a")]).wait(HOUR);
+    first.ledger.forget("a:1", first.now).unwrap();
+    let stored = first.ledger.unstored_abandoned("r:1");
+    assert_eq!(first.set("rulers", [ruler(stored)]).ledger.unstored_abandoned("r:1"), []);
+    let mut second = Service::start(first.names.clone(), first.now);
+    second.wait(HOUR).set("sidecars", [sidecar_from("c:1", "west/a", START - DAY), sidecar("b:1", "east/a")]);
+    let times = Vec::from_iter(second.ledger.returned_endpoints().flat_map(|info| info.late_backlogs));
+    assert_eq!(times, [TimeRange::new(START, START + 2 * HOUR)]);
+}

@@ -1,5 +1,6 @@
 //! The information that an endpoint returns over the Info API.
 
+use crate::abandoned::Abandoned;
 pub use crate::labels::{labels_from_proto, labels_to_proto};
 use crate::request::{matchers_from_proto, matchers_to_proto};
 use crate::{Holding, MissingData, SenderInfo};
@@ -134,6 +135,8 @@ pub struct EndpointInfo {
     pub buckets: Vec<Self>,
     /// Set by a receiver: how far its senders have delivered. A query service names the endpoints that have returned too late for rules.
     pub senders: Vec<SenderInfo>,
+    /// Set by receivers, rulers and query services: the data that were declared gone.
+    pub abandoned: Vec<Abandoned>,
 }
 
 /// The shards of a store that divides the blocks of a bucket with other stores.
@@ -256,6 +259,8 @@ pub struct InfoOptions {
     pub list_after: i64,
     /// A receiver stores these entries about late backlogs, and announces them among its [`EndpointInfo::senders`].
     pub late_backlogs: Vec<SenderInfo>,
+    /// The endpoint adds these entries to its [`EndpointInfo::abandoned`].
+    pub abandoned: Vec<Abandoned>,
 }
 
 impl TsdbInfo {
@@ -338,6 +343,7 @@ impl EndpointInfo {
             bucket_id: farview.bucket_id,
             buckets: farview.buckets.into_iter().map(Self::from_proto).collect(),
             deleting_stores: farview.deleting_stores.into_iter().map(Self::from_proto).collect(),
+            abandoned: farview.abandoned.into_iter().map(Abandoned::from_proto).collect(),
             senders: farview.senders.into_iter().map(SenderInfo::from_proto).collect(),
             label_sets,
             component: response.component_type,
@@ -419,7 +425,9 @@ impl EndpointInfo {
             client = client.max_decoding_message_size(max);
         }
         let farview_late_backlogs = options.late_backlogs.iter().map(SenderInfo::to_proto).collect();
-        let request = info::InfoRequest { farview_list_after: options.list_after, farview_late_backlogs };
+        let farview_abandoned = options.abandoned.iter().map(Abandoned::to_proto).collect();
+        let request =
+            info::InfoRequest { farview_list_after: options.list_after, farview_late_backlogs, farview_abandoned };
         Ok(Self::from_proto(client.info(request).await?.into_inner()))
     }
 
@@ -468,6 +476,7 @@ impl EndpointInfo {
                 bucket_id: self.bucket_id,
                 buckets: self.buckets.iter().map(Self::to_proto).collect(),
                 deleting_stores: self.deleting_stores.iter().map(Self::to_proto).collect(),
+                abandoned: self.abandoned.iter().map(Abandoned::to_proto).collect(),
                 senders: self.senders.iter().map(SenderInfo::to_proto).collect(),
                 shards: self.shards.as_ref().map(|shards| info::FarviewShards {
                     group: shards.group.clone(),

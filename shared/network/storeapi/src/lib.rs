@@ -15,6 +15,7 @@
 //! - [`notice`] writes and reads the messages about missing data.
 //! - [`status`] defines the mapping between kinds of errors and gRPC codes.
 
+mod abandoned;
 mod answer;
 pub mod attached;
 pub mod client;
@@ -41,6 +42,7 @@ pub mod store;
 pub mod times;
 pub mod wire;
 
+pub use abandoned::Abandoned;
 pub use answer::{AnswerLimits, AnswerWriter, Sent, Stop, written_by};
 pub use client::{CallOptions, FrameStream, StoreClient};
 pub use error::StoreError;

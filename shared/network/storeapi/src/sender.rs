@@ -29,7 +29,7 @@ pub struct SenderInfo {
     pub other_labels: Vec<Labels>,
     /// The times that all running replicas have missed, and that a silent one may deliver.
     pub awaited_gaps: Vec<TimeRange>,
-    /// The first time at which only a silent replica may have scraped a target. Rules wait only for the [`Self::awaited_gaps`].
+    /// The last scrape of a silent replica, for which the others answer. Rules wait only for the [`Self::awaited_gaps`].
     pub unanswered_since: Option<i64>,
     /// The times of the results of rules that may lack its samples, because these came too late.
     pub late_backlogs: Vec<TimeRange>,

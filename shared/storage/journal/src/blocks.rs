@@ -4,7 +4,8 @@
 //! readers therefore use one of them, and compactors delete the other.
 
 use crate::error::{JournalError, Result};
-use crate::{Cut, JournalMetrics, compute};
+use crate::segment::{self, Segment};
+use crate::{Cut, JournalMetrics, compute, window_of};
 use async_trait::async_trait;
 use bytes::Bytes;
 use farview_block::{BlockId, BlockMeta, BlockObjects, Source, describe, stats_of, upload};
@@ -79,6 +80,33 @@ impl BucketBlocks {
             metrics,
             uploaded: Mutex::default(),
         })
+    }
+
+    /// Writes segments of one log that its cut has lacked as blocks with late samples. Their sources depend only on the segments. A block is
+    /// left out if its source `is_known`. Returns the number of written samples.
+    ///
+    /// # Errors
+    /// [`JournalError`] if a segment is damaged, or a block cannot be written.
+    pub async fn write_segments(&self, segments: &[Bytes], is_known: impl Fn(BlockId) -> bool) -> Result<u64> {
+        let head = farview_head::Head::new(0);
+        let mut identity = String::new();
+        for object in segments {
+            if let Segment::Records(records) = segment::decode(object).map_err(failed)? {
+                head.add(0, &records, farview_model::Slots::ALL)?;
+                identity += &xxh3_128(object).to_string();
+            }
+        }
+        let first =
+            head.streams().iter().flat_map(|stream| stream.versions(TimeRange::ALL)).map(|(times, _)| times.mint).min();
+        let cut = Cut { window: window_of(first.unwrap_or(0)), is_late: true, ..Cut::default() };
+        let mut samples = 0;
+        for (external, slots) in by_stream(&export(&head, 0))? {
+            let source = source(&identity, &cut, &external);
+            if !is_known(source) {
+                samples += self.write_block(&cut, &external, source, slots).await?;
+            }
+        }
+        Ok(samples)
     }
 
     async fn write_block(&self, cut: &Cut, external: &Labels, source: BlockId, slots: Vec<Bytes>) -> Result<u64> {
@@ -176,13 +204,17 @@ fn by_stream(slots: &[Bytes]) -> Result<BTreeMap<Labels, Vec<Bytes>>> {
     Ok(streams)
 }
 
+/// Returns the records of a cut for each slot.
+fn export(head: &farview_head::Head, cut: u64) -> Vec<Bytes> {
+    farview_model::Slots::ALL.iter().map(|slot| head.export(cut, slot).into()).collect()
+}
+
 /// Writes the index and the chunks of a block with a cut of a head that has one stream. Returns `None` if it has no samples.
 ///
 /// # Errors
 /// [`JournalError`] if a file cannot be written.
 pub fn write_head(folder: &Path, head: &farview_head::Head, cut: u64) -> Result<Option<BlockSummary>> {
-    let slots = Vec::from_iter(farview_model::Slots::ALL.iter().map(|slot| head.export(cut, slot).into()));
-    by_stream(&slots)?.values().next().map(|slots| write_files(folder, slots, false)).transpose()
+    by_stream(&export(head, cut))?.values().next().map(|slots| write_files(folder, slots, false)).transpose()
 }
 
 /// Merges sorted lists of series, and writes them as the index and the chunks of a block.

@@ -5,7 +5,7 @@
 
 use crate::Explosion;
 use crate::error::{JournalError, Result};
-use crate::storage::{CATALOG, Storage, key};
+use crate::storage::{CATALOG, Storage, key, log_folder};
 use crate::timing::{BLOCK_DURATION, elapsed};
 use farview_model::TimeRange;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -298,6 +298,12 @@ impl Catalog {
             .await?
             .ok_or_else(|| JournalError::Damaged { key: key(CATALOG, number), reason: reason.to_owned() })
     }
+}
+
+/// Returns the key of the segment that an entry of the catalog leaves out of the blocks, if it does so.
+pub fn skipped_segment(entry: &[u8]) -> Option<String> {
+    let Event::Skip { log, segment, .. } = parse(entry).ok()?.event else { return None };
+    Some(key(&log_folder(log), segment))
 }
 
 fn parse(json: &[u8]) -> Result<Entry, String> {

@@ -39,7 +39,8 @@ fn with_checksum(content: &[u8]) -> Bytes {
     [&MAGIC[..], &crc_fast::crc32_iscsi(content).to_le_bytes(), content].concat().into()
 }
 
-pub(crate) fn end_marker() -> Bytes {
+/// Returns the last object of a log.
+pub fn end_marker() -> Bytes {
     with_checksum(&[END])
 }
 

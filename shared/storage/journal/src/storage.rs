@@ -10,6 +10,8 @@ use farview_objstore::{Bucket, Purpose};
 pub(crate) const CATALOG: &str = "catalog";
 /// The object in the folder of a journal in which receivers keep the times of backlogs that came too late for rules.
 pub const LATE_BACKLOGS: &str = "late-backlogs.json";
+/// The object in the folder of a journal in which members keep the endpoints and senders that were declared gone.
+pub const DECLARED_GONE: &str = "declared-gone.json";
 
 pub(crate) fn log_folder(log: u64) -> String {
     key("logs", log)

@@ -1,8 +1,10 @@
 //! Makes a service a member of a journal: opens the buckets, finds the other members, and starts the tasks. Receivers and rulers use it.
 
+mod abandoned;
 mod state;
 mod volume;
 
+pub use abandoned::AbandonedList;
 pub use volume::way_back::leave_for_thanos;
 
 use anyhow::Context;
@@ -114,6 +116,8 @@ pub struct Membership {
     pub folder: Option<Bucket>,
     /// The blocks that Thanos has left on the volume.
     pub inherited: Inheritance,
+    /// The data that were declared gone, which it keeps for the query services.
+    pub abandoned: AbandonedList,
 }
 
 impl Membership {
@@ -138,7 +142,15 @@ impl Membership {
             StepAside::start(Peers { peers, instance_id: &settings.instance_id, group: &group, shards }, process)
         });
         let members = Members::new(peers, shards.clone(), settings.instance_id, settings.name_flag);
-        Ok(Self { shards, members: Arc::new(members), step_aside, bucket_id: 0, folder: None, inherited: None })
+        Ok(Self {
+            shards,
+            members: Arc::new(members),
+            step_aside,
+            bucket_id: 0,
+            folder: None,
+            inherited: None,
+            abandoned: AbandonedList::default(),
+        })
     }
 
     /// Tells the other members to take over, and returns when queries no longer need this one, at the earliest after `drain`. During that
@@ -226,7 +238,8 @@ pub async fn join(
         inherited,
         ..Membership::new(String::new(), member, grpc, process)?
     };
-    let Membership { shards, members, step_aside, .. } = membership.clone();
+    let Membership { shards, members, step_aside, abandoned, .. } = membership.clone();
+    let folder = storage.folder();
     let name = shards.info().member;
     volume::record_losses(membership.inherited.clone(), &settings.folder.0, (&name, &state), &bucket, process);
     let peers = Arc::new(GrpcPeers { members: Arc::clone(&members), journal: Arc::clone(&id) });
@@ -263,6 +276,7 @@ pub async fn join(
             joined.send_replace(true);
             tokio::select! {
                 () = member.run(slots.held(), |loaded| slots.has_loaded(loaded)) => {}
+                () = abandoned.keep_stored(&folder) => {}
                 () = state.run(&slots, || readiness.is_ready()) => {}
             }
         };
