@@ -15,6 +15,7 @@ use farview_model::time::rfc3339;
 use farview_objstore::{Bucket, BucketConfig, Purpose};
 use farview_telemetry::logs::LogFlags;
 use futures::StreamExt as _;
+use journals::lost::BlockBuckets;
 use journals::{Direction, JournalCopy};
 use states::{State, States};
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,11 +83,12 @@ impl Buckets {
             };
             pairs.push((other, backup.within(Self::OTHER_JOURNALS)));
         }
+        let blocks = BlockBuckets { live: bucket, backup: (direction == Direction::Backup).then_some(backup) };
         let mut copies = Vec::new();
         for (live, saved) in &pairs {
             copies.push(match direction {
-                Direction::Backup => JournalCopy::begin(live, saved, direction).await?,
-                Direction::Restore => JournalCopy::begin(saved, live, direction).await?,
+                Direction::Backup => JournalCopy::begin(live, saved, blocks, direction).await?,
+                Direction::Restore => JournalCopy::begin(saved, live, blocks, direction).await?,
             });
         }
         Ok(copies)
@@ -172,19 +174,26 @@ impl Tool for Backup {
             problems.push(format!("{id}: has no meta.json in the bucket; restore its times, or remove its folder if it is an interrupted upload"));
         }
         let are_blocks_complete = problems.is_empty();
-        if let Some(last) = states.times.last().filter(|_| !are_blocks_complete) {
+        let previous = match states.times.last() {
+            Some(last) => states.read(*last).await?,
+            None => State::new(0, BTreeSet::new(), &[]),
+        };
+        let count = count_gone(&previous, &before, &source);
+        if !are_blocks_complete {
             // The earlier blocks may have the only readable copy of the samples that are left out.
-            blocks.extend(states.read(*last).await?.blocks);
+            blocks.extend(&previous.blocks);
+        } else if count > 0 {
+            writeln!(
+                out,
+                "{count} blocks of the previous state have expired or were removed, and no block replaces them"
+            )?;
         }
-        if let Some(last) = states.times.last() {
-            let count = count_gone(&states.read(*last).await?, &before, &source);
-            if count > 0 && are_blocks_complete {
-                writeln!(
-                    out,
-                    "{count} blocks of the previous state have expired or were removed, and no block replaces them"
-                )?;
-            }
-        }
+        let is_wanted = |id: BlockId| previous.unrestored.contains(&id) || id.time() >= previous.time;
+        let unrestored = journals::lost::unrestored(&before, &source, is_wanted);
+        blocks.extend(&unrestored);
+        problems.extend(unrestored.iter().map(|id| {
+            format!("{id}: has samples that the journal in the bucket has lost; run 'farview tools bucket restore --id={id}'")
+        }));
         let requests = copy_deletions(&source, &backup, &before).await?;
         problems.extend(source.deletions.problems.iter().cloned());
         problems.extend(finish_journals(&journals, out).await?);
@@ -194,6 +203,7 @@ impl Tool for Backup {
                 .push(format!("receivers upload blocks to {}, but their journal is not there; {flag}", bucket.name()));
         }
         let mut state = State::new(backup.now(), blocks, &requests);
+        state.unrestored = unrestored;
         for (copy, folder) in journals.iter().zip([String::new(), format!("{}/", Buckets::OTHER_JOURNALS)]) {
             state.journal_ends.extend(copy.ends.iter().map(|key| format!("{folder}{key}")));
         }
@@ -229,7 +239,7 @@ fn needed(bucket: &Inventory) -> Vec<(BlockKind, &FetchedBlock)> {
 fn count_gone(state: &State, backup: &Inventory, bucket: &Inventory) -> usize {
     let in_use = bucket.described().filter(|(entry, _)| entry.state.is_in_use());
     let holders: Holders<'_> = in_use.map(|(_, block)| &*block.meta).collect();
-    let saved = state.blocks.iter().filter_map(|id| backup.blocks.blocks.get(id));
+    let saved = state.blocks.difference(&state.unrestored).filter_map(|id| backup.blocks.blocks.get(id));
     let is_in_use = |id: BlockId| bucket.get(id).is_some_and(|entry| entry.state.is_in_use());
     saved.filter(|block| !is_in_use(block.meta.ulid) && !holders.have_all(&block.meta, |_| true)).count()
 }
@@ -380,6 +390,7 @@ mod tests {
 
     /// Returns a valid object of a log that contains `text`.
     fn segment(text: &str) -> Vec<u8> {
+        let text = format!("segment {text}");
         [b"FVJ1", &crc_fast::crc32_iscsi(text.as_bytes()).to_le_bytes(), text.as_bytes()].concat()
     }
 
@@ -465,5 +476,60 @@ mod tests {
         bucket.delete(&deleted).await.unwrap();
         assert!(run::<Backup>(&live, &saved).await.0);
         assert!(run::<Verify>(&saved, &live).await.0 && !saved.path().join(deleted).exists());
+    }
+
+    /// Returns a bucket whose only log has two segments with two samples each, and their keys. A backup has copied them.
+    async fn saved_log(live: &tempfile::TempDir, saved: &tempfile::TempDir) -> (Bucket, [String; 2]) {
+        let entries = [(1, r#""journal":{}"#), (2, r#""log":{"cut":2,"window":0,"member":"a"}"#)];
+        let bucket = journal(live, &entries, &[], "a").await;
+        let keys = [1, 2].map(|number| format!("{JOURNALS}/j/logs/0000000002/{number:010}"));
+        for key in &keys {
+            bucket
+                .put(key, std::fs::read("../../shared/storage/journal/testdata/segment").unwrap().into())
+                .await
+                .unwrap();
+        }
+        assert!(run::<Backup>(live, saved).await.0);
+        (bucket, keys)
+    }
+
+    #[tokio::test]
+    async fn restore_puts_back_the_segments_that_members_wait_for() {
+        let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (bucket, keys) = saved_log(&live, &saved).await;
+        bucket.put(&keys[0], "damaged".into()).await.unwrap();
+        bucket.delete(&keys[1]).await.unwrap();
+        assert!(run::<Restore>(&live, &saved).await.0);
+        for key in keys {
+            assert_eq!(std::fs::read(live.path().join(&key)).unwrap(), std::fs::read(saved.path().join(&key)).unwrap());
+        }
+    }
+
+    #[tokio::test]
+    async fn the_samples_of_a_segment_that_members_have_given_up_are_restored_once() {
+        for (is_last, backups) in [(false, 0), (false, 2), (true, 0), (true, 2)] {
+            let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+            let (bucket, keys) = saved_log(&live, &saved).await;
+            bucket.delete(&keys[0]).await.unwrap();
+            let mut events = vec![r#""done":{"cut":2,"samples":2}"#, r#""deleted":{"cut":2}"#];
+            match is_last {
+                true => bucket.put(&keys[1], farview_journal::end_marker()).await.unwrap(),
+                false => events.insert(0, r#""skip":{"cut":2,"log":2,"segment":1}"#),
+            }
+            journal(&live, &Vec::from_iter((3..).zip(events)), &[], "a").await;
+            for _ in 0..backups {
+                let (is_done, said) = run::<Backup>(&live, &saved).await;
+                assert!(!is_done && said.contains("restore --id="), "{said}");
+            }
+            for _ in 0..2 {
+                assert!(run::<Restore>(&live, &saved).await.0);
+            }
+            let blocks = Inventory::read(&bucket).await.unwrap();
+            assert_eq!(Vec::from_iter(blocks.described().map(|(_, block)| block.meta.stats.num_samples)), [2]);
+            assert!(
+                run::<Backup>(&live, &saved).await.0 && run::<Verify>(&saved, &live).await.0,
+                "{is_last} {backups}"
+            );
+        }
     }
 }

@@ -6,12 +6,15 @@
 //! The objects of a log have no gaps until its samples are in blocks, so a gap is a lost segment. Only an earlier copy shows that the last one is
 //! lost: the backup for the bucket, and the state for the backup.
 
+pub(super) mod lost;
+
 use anyhow::Context;
 use farview_block::JOURNALS;
 use farview_bootstrap::progress;
-use farview_journal::{BucketStorage, Catalog, JournalError};
+use farview_journal::{BucketStorage, Catalog, DECLARED_GONE, JournalError, LATE_BACKLOGS};
 use farview_objstore::Bucket;
 use futures::{StreamExt, TryStreamExt, stream};
+use lost::BlockBuckets;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -34,6 +37,8 @@ pub(in crate::bucket) enum Direction {
 struct Journal {
     catalog: BTreeSet<String>,
     logs: BTreeSet<String>,
+    /// Those of `logs` that end their log.
+    end_markers: BTreeSet<String>,
     /// The folders of the logs whose samples are not in blocks yet, each with a slash at its end.
     unflushed: Vec<String>,
     /// The reason why members cannot read the catalog.
@@ -46,11 +51,16 @@ impl Journal {
         self.logs.range(log.to_owned()..).take_while(move |key| key.starts_with(log))
     }
 
+    /// Returns whether a log has its end marker before a key.
+    fn has_ended_before(&self, log: &str, key: &str) -> bool {
+        self.end_markers.range(log.to_owned()..key.to_owned()).next().is_some()
+    }
+
     /// Returns the keys that the unflushed logs lack before their last object, or before the last one of an `earlier` copy.
     fn gaps(&self, earlier: &Self) -> Vec<String> {
         let mut gaps = Vec::new();
         for log in &self.unflushed {
-            let numbers = self.objects(log).chain(earlier.objects(log));
+            let numbers = self.objects(log).chain(earlier.objects(log).filter(|key| !self.has_ended_before(log, key)));
             let last = numbers.filter_map(|key| key[log.len()..].parse::<u64>().ok()).max().unwrap_or(0);
             let expected = (1..=last).map(|number| format!("{log}{number:010}"));
             gaps.extend(expected.filter(|key| !self.logs.contains(key)).take(MAX_GAPS));
@@ -120,11 +130,15 @@ async fn journals(bucket: &Bucket) -> anyhow::Result<BTreeMap<String, Journal>> 
             all.entry(folder.to_owned()).or_default().catalog.insert(object.key);
         }
     }
+    // Each segment is larger.
+    let marker_size = farview_journal::end_marker().len() as u64;
     for (folder, journal) in &mut all {
         let (logs, last) = (format!("{folder}/logs"), journal.catalog.last().and_then(|key| key.rsplit('/').next()));
-        let keys = bucket.list(&logs).await?.into_iter().map(|object| object.key);
         // All numbers have ten digits.
-        journal.logs = keys.filter(|key| key.rsplit('/').nth(1) <= last).collect();
+        for object in bucket.list(&logs).await?.into_iter().filter(|object| object.key.rsplit('/').nth(1) <= last) {
+            journal.end_markers.extend((object.size == marker_size).then(|| object.key.clone()));
+            journal.logs.insert(object.key);
+        }
         // No member has deleted a segment of a log that is still unflushed after the listing.
         let name = folder.strip_prefix(JOURNALS).unwrap_or_default().trim_start_matches('/');
         match Catalog::new(Arc::new(BucketStorage::new(bucket, name))).unflushed_logs().await {
@@ -176,7 +190,7 @@ pub(in crate::bucket) struct JournalCopy {
     to: Bucket,
     /// The names of the journals that the source has.
     pub(in crate::bucket) names: Vec<String>,
-    /// Messages about journals that stay as they are in the target, because they have later samples.
+    /// Messages about journals that stay in the target because they have later samples, and about their repair.
     pub(in crate::bucket) notes: Vec<String>,
     /// Messages about journals that cannot be copied.
     pub(in crate::bucket) problems: Vec<String>,
@@ -190,11 +204,16 @@ pub(in crate::bucket) struct JournalCopy {
 }
 
 impl JournalCopy {
-    /// Copies the segments.
-    pub(in crate::bucket) async fn begin(from: &Bucket, to: &Bucket, direction: Direction) -> anyhow::Result<Self> {
+    /// Copies the segments. Those that members have [given up](lost) become blocks.
+    pub(in crate::bucket) async fn begin(
+        from: &Bucket,
+        to: &Bucket,
+        blocks: BlockBuckets<'_>,
+        direction: Direction,
+    ) -> anyhow::Result<Self> {
         let mut complete = None;
         for _ in 0..MAX_LISTINGS {
-            let mut copy = Self::plan(from, to, direction).await?;
+            let mut copy = Self::prepare(from, to, blocks, direction).await?;
             let bar = progress::bar(copy.segments.len(), "journals");
             let copies =
                 stream::iter(&copy.segments).map(|key| copy_object(from, to, key)).buffered(CONCURRENT_OBJECTS);
@@ -212,7 +231,13 @@ impl JournalCopy {
         complete.context("segments of a journal were deleted while they were copied; run the command again")
     }
 
-    async fn plan(from: &Bucket, to: &Bucket, direction: Direction) -> anyhow::Result<Self> {
+    /// Saves the lost segments, and finds the objects to copy.
+    async fn prepare(
+        from: &Bucket,
+        to: &Bucket,
+        blocks: BlockBuckets<'_>,
+        direction: Direction,
+    ) -> anyhow::Result<Self> {
         let sources = journals(from).await?;
         let mut targets = journals(to).await?;
         let mut copy = Self {
@@ -232,16 +257,27 @@ impl JournalCopy {
             let name = to.name();
             match copy.relation(source, &target, direction).await? {
                 Relation::InUse => {
-                    copy.notes.push(format!("{folder} stays, because {name} has the same or a newer journal"))
+                    copy.notes.push(format!("{folder} stays, because {name} has the same or a newer journal"));
+                    if !source.catalog.is_disjoint(&target.catalog) {
+                        let repaired = lost::put_back(from, to, &target, source).await?;
+                        copy.notes.extend(repaired.iter().map(|key| format!("{key}: restored")));
+                        copy.salvage(from, lost::given_up(to, folder, &target, source).await?, blocks).await?;
+                    }
                 }
                 Relation::Conflicts => copy.problems.push(format!(
                     "{folder} is left out, because {name} already has another journal there; use an empty bucket"
                 )),
                 relation => {
-                    let is_new = |key: &&String| relation == Relation::Replaced || !target.logs.contains(*key);
+                    if direction == Direction::Backup && relation == Relation::Continues {
+                        copy.salvage(to, lost::given_up(from, folder, source, &target).await?, blocks).await?;
+                    }
+                    let is_new = |key: &&String| {
+                        let known = if source.end_markers.contains(*key) { &target.end_markers } else { &target.logs };
+                        relation == Relation::Replaced || !known.contains(*key)
+                    };
                     copy.segments.extend(source.logs.iter().filter(is_new).cloned());
                     copy.entries.extend(source.catalog.difference(&target.catalog).cloned());
-                    copy.replaced.push(format!("{folder}/{}", farview_journal::LATE_BACKLOGS));
+                    copy.replaced.extend([LATE_BACKLOGS, DECLARED_GONE].map(|name| format!("{folder}/{name}")));
                     copy.ends.extend(source.last_objects().cloned());
                     let earlier = if relation == Relation::Continues { &target } else { &Journal::default() };
                     copy.problems.extend(source.losses(from, earlier));
@@ -252,6 +288,20 @@ impl JournalCopy {
             }
         }
         Ok(copy)
+    }
+
+    async fn salvage(
+        &mut self,
+        backup: &Bucket,
+        keys: BTreeSet<String>,
+        blocks: BlockBuckets<'_>,
+    ) -> anyhow::Result<()> {
+        let (samples, unreadable) = lost::salvage(backup, &keys, blocks).await?;
+        if samples > 0 {
+            self.notes.push(format!("{samples} samples that the journal has lost are in new blocks"));
+        }
+        self.problems.extend(unreadable.iter().map(|key| damaged(key)));
+        Ok(())
     }
 
     async fn relation(&self, source: &Journal, target: &Journal, direction: Direction) -> anyhow::Result<Relation> {

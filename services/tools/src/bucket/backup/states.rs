@@ -27,6 +27,9 @@ pub(in crate::bucket) struct State {
     /// The keys of the last objects of the journals in the backup. They hold only until the next state.
     #[serde(default)]
     pub(in crate::bucket) journal_ends: Vec<String>,
+    /// Those of the blocks that the bucket lacks, because they were made from [lost segments](super::journals::lost).
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(in crate::bucket) unrestored: BTreeSet<BlockId>,
 }
 
 /// The states of a backup, the oldest first. They are read only when they are needed.
@@ -43,7 +46,7 @@ impl State {
     pub(in crate::bucket) fn new(time: i64, blocks: BTreeSet<BlockId>, deletions: &[Request]) -> Self {
         let deletions =
             deletions.iter().map(|request| String::from_utf8_lossy(&request.to_json()).into_owned()).collect();
-        Self { version: 1, time, blocks, deletions, journal_ends: Vec::new() }
+        Self { version: 1, time, blocks, deletions, journal_ends: Vec::new(), unrestored: BTreeSet::new() }
     }
 
     /// Returns the state of a backup that has none, because an older version has written it or its first run was interrupted.
