@@ -1034,7 +1034,7 @@ mod tests {
     fn a_target_in_the_slots_of_another_member_is_not_missing_beside_a_silent_twin() {
         let head = Head::new(0);
         let deliveries = deliveries();
-        let half = Slots::owned_by("one", ["two"].into_iter(), 1);
+        let half = Slots::owned_by("one", ["two"], 1);
         for last_of_a in [30, 50] {
             for (replica, last) in [("a", last_of_a), ("b", 50)] {
                 for instance in 0..20 {

@@ -145,7 +145,10 @@ impl Sender {
     /// A backlog from before the time `gone`, at which it was declared gone, may never end. It must not hide a later silence.
     fn backlog(&self, gone: Option<i64>) -> Option<Outstanding> {
         let arrived = self.backlog_after.filter(|arrived| Some(*arrived) > gone)?;
-        let problem = format!("it has a backlog, which it has delivered up to {}", rfc3339_seconds(arrived));
+        let mut problem = format!("it has a backlog, which it has delivered up to {}", rfc3339_seconds(arrived));
+        if self.unanswered_since.is_some() {
+            problem += "; one of its agents is silent, so check that the others reach all targets of that agent";
+        }
         Some(Outstanding { arrived, until: i64::MAX, problem })
     }
 
