@@ -83,6 +83,8 @@ pub(crate) struct Block {
     pub(crate) is_of_thanos_receiver: bool,
     /// See [`Provenance::merged_by_thanos`].
     pub(crate) merged_by_thanos: TimeRange,
+    /// See [`Provenance::incomplete`].
+    pub(crate) incomplete: Box<[TimeRange]>,
     /// See [`Provenance::two_servers`].
     pub(crate) two_servers: MetricSet,
     /// The slot by which stores divide blocks.
@@ -122,7 +124,7 @@ impl Block {
             files.update(&size.to_be_bytes());
         }
         let (stats, estimates) = (meta.index_stats(), access.estimates);
-        let Provenance { exempt, two_servers, .. } = Provenance::of(&meta);
+        let Provenance { exempt, two_servers, incomplete, .. } = Provenance::of(&meta);
         let noun = if farview_block::inventory::provenance::is_rollup(&meta) { "roll-up" } else { "block" };
         let has_all_files = block.missing_file().is_none();
         let effect = if has_all_files { "" } else { " and is not read" };
@@ -131,6 +133,7 @@ impl Block {
             damage: block.damage().map(|damage| format!("{noun} {} is damaged{effect}: {damage}", meta.ulid)),
             has_all_files,
             two_servers,
+            incomplete: incomplete.into_iter().map(|(mint, maxt)| TimeRange::new(mint, maxt)).collect(),
             merged_by_thanos: farview_block::inventory::provenance::merged_by_thanos(&meta),
             is_of_thanos_receiver: farview_block::inventory::provenance::is_of_thanos_receiver(&meta),
             series_len: known([stats.series_max_size, estimates.series, SERIES_LEN], MAX_SERIES_LEN),

@@ -356,6 +356,16 @@ fn merged_by_thanos(blocks: &[(Arc<Block>, Arc<[Matcher]>)], range: TimeRange) -
     )))
 }
 
+/// Returns the info about the times in `range` for which these blocks were written without a part of their journal.
+fn incomplete(blocks: &[(Arc<Block>, Arc<[Matcher]>)], range: TimeRange) -> Option<Notice> {
+    let all = blocks.iter().flat_map(|(block, _)| &block.incomplete).filter(|times| times.overlaps(range));
+    let times = all.copied().reduce(TimeRange::union)?;
+    let [from, until] = [times.mint, times.maxt].map(rfc3339);
+    Some(Notice::info(format!(
+        "the bucket has lost an object of the journal; samples between {from} and {until} are missing, unless they were restored from a backup"
+    )))
+}
+
 fn check_slots(set: &BlockSet, slots: Option<Slots>) -> Result<(), StoreError> {
     let Some(slots) = slots.filter(|slots| !set.slots.contains_all(*slots)) else { return Ok(()) };
     Err(StoreError::new(
@@ -427,8 +437,12 @@ impl Store for BucketStore {
         let coarser = self.within_limits(resolutions::coarser_times(plan.too_coarse, self.limits.lazy_config)).await?;
         let coarser = coarser.into_iter().chain(expired.coarser).reduce(either);
         let infos = coarser.map(|(range, resolution)| farview_storeapi::notice::coarser(range, resolution));
-        let merged = merged_by_thanos(&plan.blocks, request.range);
-        let infos = infos.into_iter().chain(two_servers(&plan.blocks, &request)).chain(merged).collect();
+        let of_blocks = [
+            two_servers(&plan.blocks, &request),
+            merged_by_thanos(&plan.blocks, request.range),
+            incomplete(&plan.blocks, request.range),
+        ];
+        let infos = infos.into_iter().chain(of_blocks.into_iter().flatten()).collect();
         self.metrics.series_blocks_queried.observe(plan.blocks.len() as f64);
         let budget = self.memory.budget.child("--store.limits.request-bytes", self.limits.bytes);
         let held = budget.reserve(BLOCK_COST * plan.blocks.len() as u64).map_err(budget_error)?;

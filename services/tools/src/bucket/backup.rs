@@ -66,12 +66,13 @@ impl Buckets {
         self.bucket.validate().and(self.backup.require("backup"))
     }
 
-    /// Begins to copy the journals of the bucket, and those of the bucket for journals.
+    /// Begins to copy the journals of the bucket, and those of the bucket for journals. See [`BlockBuckets::own`].
     pub(super) async fn journals(
         &self,
         bucket: &Bucket,
         backup: &Bucket,
         direction: Direction,
+        own: &BTreeSet<String>,
     ) -> anyhow::Result<Vec<JournalCopy>> {
         let mut pairs = vec![(bucket.clone(), backup.clone())];
         if self.journal.is_set() {
@@ -79,16 +80,16 @@ impl Buckets {
                 Direction::Backup => {
                     BucketConfig::read_required(&self.journal)?.open(metrics())?.purpose(Purpose::Tools)
                 }
-                Direction::Restore => create(&self.journal)?,
+                Direction::Restore(_) => create(&self.journal)?,
             };
             pairs.push((other, backup.within(Self::OTHER_JOURNALS)));
         }
-        let blocks = BlockBuckets { live: bucket, backup: (direction == Direction::Backup).then_some(backup) };
+        let blocks = BlockBuckets { live: bucket, backup, is_backup: direction == Direction::Backup, own };
         let mut copies = Vec::new();
         for (live, saved) in &pairs {
             copies.push(match direction {
                 Direction::Backup => JournalCopy::begin(live, saved, blocks, direction).await?,
-                Direction::Restore => JournalCopy::begin(saved, live, blocks, direction).await?,
+                Direction::Restore(_) => JournalCopy::begin(saved, live, blocks, direction).await?,
             });
         }
         Ok(copies)
@@ -132,7 +133,9 @@ impl Tool for Backup {
     async fn run(self, out: &mut dyn Write) -> anyhow::Result<bool> {
         let bucket = self.buckets.bucket.open()?;
         let backup = create(&self.buckets.backup)?;
-        let journals = self.buckets.journals(&bucket, &backup, Direction::Backup).await?;
+        let members = farview_block::flushed::read(&bucket).await?.journals;
+        let own_journals = members.into_iter().map(|(state, _)| state.name).filter(|name| !name.is_empty()).collect();
+        let journals = self.buckets.journals(&bucket, &backup, Direction::Backup, &own_journals).await?;
         let source = Inventory::read(&bucket).await?;
         let has_journal = journals.iter().any(|copy| !copy.names.is_empty());
         ensure!(source.entries().next().is_some() || has_journal, "{} has no blocks and no journal", bucket.name());
@@ -174,10 +177,7 @@ impl Tool for Backup {
             problems.push(format!("{id}: has no meta.json in the bucket; restore its times, or remove its folder if it is an interrupted upload"));
         }
         let are_blocks_complete = problems.is_empty();
-        let previous = match states.times.last() {
-            Some(last) => states.read(*last).await?,
-            None => State::new(0, BTreeSet::new(), &[]),
-        };
+        let previous = states.newest().await?;
         let count = count_gone(&previous, &before, &source);
         if !are_blocks_complete {
             // The earlier blocks may have the only readable copy of the samples that are left out.
@@ -192,7 +192,7 @@ impl Tool for Backup {
         let unrestored = journals::lost::unrestored(&before, &source, is_wanted);
         blocks.extend(&unrestored);
         problems.extend(unrestored.iter().map(|id| {
-            format!("{id}: has samples that the journal in the bucket has lost; run 'farview tools bucket restore --id={id}'")
+            format!("{id}: has samples of the journal that the bucket has lost; run 'farview tools bucket restore --id={id}'")
         }));
         let requests = copy_deletions(&source, &backup, &before).await?;
         problems.extend(source.deletions.problems.iter().cloned());
@@ -204,12 +204,13 @@ impl Tool for Backup {
         }
         let mut state = State::new(backup.now(), blocks, &requests);
         state.unrestored = unrestored;
+        state.own_journals = own_journals;
         for (copy, folder) in journals.iter().zip([String::new(), format!("{}/", Buckets::OTHER_JOURNALS)]) {
             state.journal_ends.extend(copy.ends.iter().map(|key| format!("{folder}{key}")));
         }
         let time = states.add(state).await?;
         writeln!(out, "state: {}", rfc3339(time))?;
-        if are_blocks_complete && journals.iter().all(|copy| copy.problems.is_empty()) {
+        if are_blocks_complete && journals.iter().all(|copy| copy.report.problems.is_empty()) {
             for copy in &journals {
                 copy.delete_obsolete().await?;
             }
@@ -315,11 +316,11 @@ pub(super) async fn finish_journals(copies: &[JournalCopy], out: &mut dyn Write)
     let mut objects = 0;
     for copy in copies {
         objects += copy.finish().await?;
-        copy.notes.iter().try_for_each(|note| writeln!(out, "{note}"))?;
+        copy.report.notes.iter().try_for_each(|note| writeln!(out, "{note}"))?;
     }
     let count: usize = copies.iter().map(|copy| copy.names.len()).sum();
     writeln!(out, "journals: {count}, with {objects} new objects")?;
-    Ok(copies.iter().flat_map(|copy| copy.problems.clone()).collect())
+    Ok(copies.iter().flat_map(|copy| copy.report.problems.clone()).collect())
 }
 
 /// Returns whether receivers write to the bucket, and it has no journal that may be theirs.
@@ -383,153 +384,4 @@ async fn delete_old(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::{Restore, Verify};
-    use super::*;
-    use farview_block::JOURNALS;
-
-    /// Returns a valid object of a log that contains `text`.
-    fn segment(text: &str) -> Vec<u8> {
-        let text = format!("segment {text}");
-        [b"FVJ1", &crc_fast::crc32_iscsi(text.as_bytes()).to_le_bytes(), text.as_bytes()].concat()
-    }
-
-    /// Returns a bucket with a journal. Each object contains `text`.
-    async fn journal(dir: &tempfile::TempDir, entries: &[(u64, &str)], segments: &[&str], text: &str) -> Bucket {
-        let bucket = BucketConfig::folder(dir.path()).open(metrics()).unwrap();
-        for (number, event) in entries {
-            let json = format!(r#"{{"version":1,"id":"{text}","time":5,{event}}}"#);
-            bucket.put(&format!("{JOURNALS}/j/catalog/{number:010}"), json.into()).await.unwrap();
-        }
-        for key in segments {
-            bucket.put(&format!("{JOURNALS}/j/{key}"), segment(text).into()).await.unwrap();
-        }
-        bucket
-    }
-
-    async fn run<T: Tool>(bucket: &tempfile::TempDir, backup: &tempfile::TempDir) -> (bool, String) {
-        let flag = |name, dir: &tempfile::TempDir| {
-            format!("--{name}.config={{type: FILESYSTEM, config: {{directory: {:?}}}}}", dir.path())
-        };
-        let tool: T = farview_config::parse([flag("objstore", bucket), flag("objstore-backup", backup)]).unwrap();
-        let mut out = Vec::new();
-        (tool.run(&mut out).await.unwrap(), String::from_utf8(out).unwrap())
-    }
-
-    #[tokio::test]
-    async fn journals_without_a_common_entry_are_not_mixed() {
-        let [new, old] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let shared = "logs/0000000001/0000000001";
-        let close = |from: u64| format!(r#""close":{{"cut":1,"late":false,"from":{from},"newest_window":0}}"#);
-        let from = journal(&new, &[(9, &close(9))], &[shared], "new").await;
-        let to = journal(&old, &[(2, &close(2))], &[shared, "logs/0000000002/0000000001"], "old").await;
-        let (is_done, said) = run::<Restore>(&old, &new).await;
-        assert!(!is_done && said.contains("already has another"), "{said}");
-
-        // A block that cannot be read may have the samples of the old segments.
-        let broken = format!("{}/meta.json", BlockId::generate());
-        from.put(&broken, "{".into()).await.unwrap();
-        assert!(!run::<Backup>(&new, &old).await.0);
-        assert_eq!(to.list(JOURNALS).await.unwrap().len(), 4);
-        from.delete(&broken).await.unwrap();
-        assert!(run::<Backup>(&new, &old).await.0);
-        assert_eq!(to.list(JOURNALS).await.unwrap().len(), 2);
-        assert_eq!(to.get(&format!("{JOURNALS}/j/{shared}"), 20).await.unwrap(), segment("new"));
-    }
-
-    #[tokio::test]
-    async fn each_lost_or_damaged_object_of_a_journal_is_named() {
-        let log = r#""log":{"cut":2,"window":0,"member":"a"}"#;
-        let entries = [(1, r#""journal":{}"#), (2, log), (3, log)];
-        let segments = ["logs/0000000002/0000000001", "logs/0000000002/0000000002", "logs/0000000003/0000000001"];
-        for key in segments.into_iter().chain(["catalog/0000000002", "catalog/0000000003"]) {
-            let [live, saved, empty] = [(); 3].map(|()| tempfile::tempdir().unwrap());
-            let bucket = journal(&live, &entries, &segments, "a").await;
-            let backup = journal(&saved, &[], &[], "").await;
-            assert!(run::<Backup>(&live, &saved).await.0);
-            assert!(run::<Verify>(&saved, &empty).await.0);
-            let path = format!("{JOURNALS}/j/{key}");
-            let is_named = |(is_done, said): (bool, String)| !is_done && said.contains(key);
-
-            backup.put(&path, "".into()).await.unwrap();
-            assert!(is_named(run::<Verify>(&saved, &empty).await), "{key}");
-            backup.delete(&path).await.unwrap();
-            assert!(is_named(run::<Verify>(&saved, &empty).await), "{key}");
-            assert!(is_named(run::<Restore>(&empty, &saved).await), "{key}");
-
-            assert!(run::<Backup>(&live, &saved).await.0, "{key}");
-            bucket.delete(&path).await.unwrap();
-            assert!(!run::<Backup>(&live, &saved).await.0, "{key}");
-            assert!(backup.size(&path).await.is_ok(), "{key}");
-        }
-    }
-
-    #[tokio::test]
-    async fn segments_whose_samples_are_in_blocks_leave_the_backup() {
-        let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let entries = [(1, r#""journal":{}"#), (2, r#""log":{"cut":2,"window":0,"member":"a"}"#)];
-        let segments = ["logs/0000000002/0000000001", "logs/0000000002/0000000002"];
-        journal(&live, &entries, &segments, "a").await;
-        assert!(run::<Backup>(&live, &saved).await.0);
-        let bucket = journal(&live, &[(3, r#""done":{"cut":2,"samples":1}"#)], &[], "a").await;
-        let deleted = format!("{JOURNALS}/j/{}", segments[0]);
-        bucket.delete(&deleted).await.unwrap();
-        assert!(run::<Backup>(&live, &saved).await.0);
-        assert!(run::<Verify>(&saved, &live).await.0 && !saved.path().join(deleted).exists());
-    }
-
-    /// Returns a bucket whose only log has two segments with two samples each, and their keys. A backup has copied them.
-    async fn saved_log(live: &tempfile::TempDir, saved: &tempfile::TempDir) -> (Bucket, [String; 2]) {
-        let entries = [(1, r#""journal":{}"#), (2, r#""log":{"cut":2,"window":0,"member":"a"}"#)];
-        let bucket = journal(live, &entries, &[], "a").await;
-        let keys = [1, 2].map(|number| format!("{JOURNALS}/j/logs/0000000002/{number:010}"));
-        for key in &keys {
-            bucket
-                .put(key, std::fs::read("../../shared/storage/journal/testdata/segment").unwrap().into())
-                .await
-                .unwrap();
-        }
-        assert!(run::<Backup>(live, saved).await.0);
-        (bucket, keys)
-    }
-
-    #[tokio::test]
-    async fn restore_puts_back_the_segments_that_members_wait_for() {
-        let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let (bucket, keys) = saved_log(&live, &saved).await;
-        bucket.put(&keys[0], "damaged".into()).await.unwrap();
-        bucket.delete(&keys[1]).await.unwrap();
-        assert!(run::<Restore>(&live, &saved).await.0);
-        for key in keys {
-            assert_eq!(std::fs::read(live.path().join(&key)).unwrap(), std::fs::read(saved.path().join(&key)).unwrap());
-        }
-    }
-
-    #[tokio::test]
-    async fn the_samples_of_a_segment_that_members_have_given_up_are_restored_once() {
-        for (is_last, backups) in [(false, 0), (false, 2), (true, 0), (true, 2)] {
-            let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-            let (bucket, keys) = saved_log(&live, &saved).await;
-            bucket.delete(&keys[0]).await.unwrap();
-            let mut events = vec![r#""done":{"cut":2,"samples":2}"#, r#""deleted":{"cut":2}"#];
-            match is_last {
-                true => bucket.put(&keys[1], farview_journal::end_marker()).await.unwrap(),
-                false => events.insert(0, r#""skip":{"cut":2,"log":2,"segment":1}"#),
-            }
-            journal(&live, &Vec::from_iter((3..).zip(events)), &[], "a").await;
-            for _ in 0..backups {
-                let (is_done, said) = run::<Backup>(&live, &saved).await;
-                assert!(!is_done && said.contains("restore --id="), "{said}");
-            }
-            for _ in 0..2 {
-                assert!(run::<Restore>(&live, &saved).await.0);
-            }
-            let blocks = Inventory::read(&bucket).await.unwrap();
-            assert_eq!(Vec::from_iter(blocks.described().map(|(_, block)| block.meta.stats.num_samples)), [2]);
-            assert!(
-                run::<Backup>(&live, &saved).await.0 && run::<Verify>(&saved, &live).await.0,
-                "{is_last} {backups}"
-            );
-        }
-    }
-}
+mod tests;

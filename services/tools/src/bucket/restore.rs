@@ -34,10 +34,10 @@ pub(crate) struct Restore {
     /// Restore only this block or roll-up, of any state. Its files are copied even if the bucket seems to have them. Repeatable.
     #[arg(long = "id", value_name = "ULID", conflicts_with_all = ["state", "min_time", "max_time"])]
     ids: Vec<BlockId>,
-    /// Restore only the blocks and roll-ups with samples from this time on.
+    /// Restore only the blocks, roll-ups and journals with samples from this time on.
     #[arg(long = "min-time", allow_hyphen_values = true)]
     min_time: Option<TimeOrDuration>,
-    /// Restore only the blocks and roll-ups with samples until this time.
+    /// Restore only the blocks, roll-ups and journals with samples until this time.
     #[arg(long = "max-time", allow_hyphen_values = true)]
     max_time: Option<TimeOrDuration>,
     /// Only list the states, and print what would be restored.
@@ -65,22 +65,28 @@ impl Tool for Restore {
     async fn run(self, out: &mut dyn Write) -> anyhow::Result<bool> {
         let backup = BucketConfig::read_required(&self.buckets.backup)?.open(metrics())?.purpose(Purpose::Tools);
         let bucket = self.buckets.bucket.create()?;
-        let has_journals = self.ids.is_empty() && self.min_time.is_none() && self.max_time.is_none() && !self.dry_run;
-        let journals =
-            if has_journals { self.buckets.journals(&bucket, &backup, Direction::Restore).await? } else { Vec::new() };
+        let has_journals = self.ids.is_empty() && !self.dry_run;
+        let range = self.range(bucket.now());
+        let states = States::list(&backup).await?;
+        let mut journals = Vec::new();
+        if has_journals {
+            let own = states.newest().await.map(|state| state.own_journals).unwrap_or_default();
+            journals = self.buckets.journals(&bucket, &backup, Direction::Restore(range), &own).await?;
+        }
         let saved = Inventory::read(&backup).await?;
         let is_any = saved.entries().next().is_some() || !backup.list(JOURNALS).await?.is_empty();
         let has_other_journals = !backup.list(Buckets::OTHER_JOURNALS).await?.is_empty();
         ensure!(is_any || has_other_journals, "{} has no blocks and no journal", backup.name());
-        let states = States::list(&backup).await?;
         let state = self.choose(&states, &saved, bucket.now()).await?;
         let target = Inventory::read(&bucket).await?;
-        let range = self.range(bucket.now());
         let damaged = self.damaged(&bucket, &target, range).await?;
         let target = target.with_faults(&damaged);
         let mut plan = Plan::new(&state.blocks, range, &saved, &target);
         ensure!(
-            plan.wanted > 0 || !plan.problems.is_empty() || range == TimeRange::ALL,
+            plan.wanted > 0
+                || !plan.problems.is_empty()
+                || range == TimeRange::ALL
+                || journals.iter().any(|copy| !copy.names.is_empty()),
             "this state has no block between --min-time and --max-time"
         );
         let added = plan.added().filter_map(|block| Some((saved.get(block.meta.ulid)?.kind, block))).collect();
@@ -99,6 +105,12 @@ impl Tool for Restore {
         if self.dry_run {
             states.times.iter().try_for_each(|time| writeln!(out, "state: {}", rfc3339(*time)))?;
             plan.describe(out)?;
+            if self.ids.is_empty() {
+                writeln!(
+                    out,
+                    "a restore also brings back what the journals have lost; this preview does not compare them"
+                )?;
+            }
         }
         let adds_journal = journals.iter().any(JournalCopy::is_needed);
         let adds_samples = |range| adds_journal || plan.may_add_samples(range);

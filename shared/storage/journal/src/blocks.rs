@@ -8,7 +8,7 @@ use crate::segment::{self, Segment};
 use crate::{Cut, JournalMetrics, compute, window_of};
 use async_trait::async_trait;
 use bytes::Bytes;
-use farview_block::{BlockId, BlockMeta, BlockObjects, Source, describe, stats_of, upload};
+use farview_block::{BlockId, BlockMeta, BlockObjects, Provenance, Source, describe, stats_of, upload};
 use farview_head::record::{self, Kind, records};
 use farview_localblock::{BlockSummary, LocalBlockWriter};
 use farview_mapped::Mapped;
@@ -83,11 +83,11 @@ impl BucketBlocks {
     }
 
     /// Writes segments of one log that its cut has lacked as blocks with late samples. Their sources depend only on the segments. A block is
-    /// left out if its source `is_known`. Returns the number of written samples.
+    /// left out if it `is_known` by its source and its external labels. Returns the number of written samples.
     ///
     /// # Errors
     /// [`JournalError`] if a segment is damaged, or a block cannot be written.
-    pub async fn write_segments(&self, segments: &[Bytes], is_known: impl Fn(BlockId) -> bool) -> Result<u64> {
+    pub async fn write_segments(&self, segments: &[Bytes], is_known: impl Fn(BlockId, &Labels) -> bool) -> Result<u64> {
         let head = farview_head::Head::new(0);
         let mut identity = String::new();
         for object in segments {
@@ -101,8 +101,8 @@ impl BucketBlocks {
         let cut = Cut { window: window_of(first.unwrap_or(0)), is_late: true, ..Cut::default() };
         let mut samples = 0;
         for (external, slots) in by_stream(&export(&head, 0))? {
-            let source = source(&identity, &cut, &external);
-            if !is_known(source) {
+            let source = block_source(&identity, &cut, &external);
+            if !is_known(source, &external) {
                 samples += self.write_block(&cut, &external, source, slots).await?;
             }
         }
@@ -121,7 +121,10 @@ impl BucketBlocks {
         let (summary, files) = compute(build).await?;
         let stats = stats_of(&summary);
         // As in Prometheus, a block ends with its window, unless it is written before.
-        let range = if cut.closed > Some(cut.range().maxt) {
+        let range = if !cut.skipped.is_empty() {
+            // Queries for the times of the lost samples must find it.
+            TimeRange::new(cut.window, cut.range().maxt.min(cut.closed.unwrap_or(0))).union(summary.range)
+        } else if cut.closed > Some(cut.range().maxt) {
             TimeRange { mint: summary.range.mint, ..cut.range() }
         } else {
             summary.range
@@ -134,6 +137,10 @@ impl BucketBlocks {
             thanos.upload_time = Some(rfc3339(now));
         }
         meta.compaction.sources = vec![source].into();
+        if !cut.skipped.is_empty() {
+            let incomplete = [(cut.range().mint, cut.range().maxt)].into();
+            Provenance { incomplete, ..Provenance::default() }.store(&mut meta);
+        }
         if cut.is_late {
             meta.compaction.rest.insert("hints".to_owned(), serde_json::json!(["from-out-of-order"]));
         }
@@ -163,7 +170,7 @@ impl Blocks for BucketBlocks {
 
     async fn write(&self, journal: &str, cut: &Cut, slots: Vec<Bytes>) -> Result<u64> {
         for (external, slots) in compute(move || by_stream(&slots)).await? {
-            let source = source(journal, cut, &external);
+            let source = block_source(journal, cut, &external);
             if !self.uploaded.lock().contains_key(&(cut.number, source)) {
                 let written = self.write_block(cut, &external, source, slots).await;
                 self.metrics.upload_failures.inc_by(written.is_err().into());
@@ -179,9 +186,9 @@ impl Blocks for BucketBlocks {
     }
 }
 
-/// Returns the source of a block. The result must be the same in all versions.
-fn source(journal: &str, cut: &Cut, external: &Labels) -> BlockId {
-    let identity = [journal.as_bytes(), &cut.number.to_le_bytes(), &record::key(external)].concat();
+/// Returns the source of the block of a stream. `origin` identifies the journal. The result must be the same in all versions.
+pub fn block_source(origin: &str, cut: &Cut, external: &Labels) -> BlockId {
+    let identity = [origin.as_bytes(), &cut.number.to_le_bytes(), &record::key(external)].concat();
     BlockId::from_parts(cut.window, xxh3_128(&identity))
 }
 
@@ -277,10 +284,14 @@ mod tests {
             for slot in Slots::ALL.iter() {
                 slots.push(blocks.hold(head.export(0, slot).into()).await.unwrap());
             }
-            assert_eq!(blocks.write("j", &Cut::default(), slots).await.unwrap(), 302);
+            assert_eq!(
+                blocks.write("j", &Cut { skipped: [(2, 7)].into(), ..Cut::default() }, slots).await.unwrap(),
+                302
+            );
             assert_eq!(std::fs::read_dir(&scratch).unwrap().count(), 0);
         }
         let metas = std::fs::read_dir(folder).unwrap().map(|block| BlockMeta::read(&block.unwrap().path()).unwrap());
+        let metas = metas.inspect(|meta| assert_eq!(Provenance::of(meta).incomplete, [(0, 7_199_999)].into()));
         let mut found: Vec<_> = metas.map(|meta| (meta.stats.num_series, meta.compaction.sources.to_vec())).collect();
         found.sort();
         assert_eq!(found.iter().map(|(series, _)| *series).collect::<Vec<_>>(), [2, 2, 300, 300]);
@@ -291,7 +302,7 @@ mod tests {
     fn the_source_of_a_block_is_the_same_in_all_versions() {
         let cut = Cut { number: 2, window: 1_767_225_600_000, ..Cut::default() };
         assert_eq!(
-            source("j", &cut, &Labels::from_pairs([("tenant_id", "a")])).to_string(),
+            block_source("j", &cut, &Labels::from_pairs([("tenant_id", "a")])).to_string(),
             "01KDVDNA00NYC1J7XCJNRTR7XD"
         );
     }

@@ -2,11 +2,17 @@
 //!
 //! The next number is free only for a member that has read all entries before it. Therefore every entry was decided with knowledge of all
 //! earlier ones, and the members need no lock.
+//!
+//! A lost entry would hide a log, and its number would be used again. Running members therefore write lost entries again, and a starting
+//! member refuses a catalog that ends before its logs.
+
+pub mod entries;
 
 use crate::Explosion;
 use crate::error::{JournalError, Result};
 use crate::storage::{CATALOG, Storage, key, log_folder};
 use crate::timing::{BLOCK_DURATION, elapsed};
+use bytes::Bytes;
 use farview_model::TimeRange;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
@@ -19,6 +25,8 @@ use std::time::Duration;
 const VERSION: u64 = 1;
 /// Number of entries to read at a time at the start.
 const CONCURRENT_READS: usize = 16;
+/// Number of free numbers after the end of the catalog for which a starting member looks for logs.
+const CHECKED_LOGS: u64 = 8;
 /// A member that has not read the catalog for this time lists it again, long before the entries that it has missed are deleted.
 const MAX_PAUSE: Duration = Duration::from_hours(24);
 
@@ -29,8 +37,23 @@ struct Entry {
     id: String,
     /// By the clock of the bucket, in ms.
     time: i64,
+    /// In the first entry: the time at which the journal was restored from a backup, in ms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    restored: Option<i64>,
     #[serde(flatten)]
     event: Event,
+}
+
+impl Entry {
+    /// For the first entry, returns the text from which the sources of blocks are derived. After a restore, the bucket may have blocks of
+    /// the same cuts with other samples. With equal sources, the new blocks would count as their duplicates.
+    fn origin(&self) -> String {
+        self.restored.map_or(self.id.clone(), |time| format!("{}-{time}", self.id))
+    }
+
+    fn to_json(&self) -> Bytes {
+        serde_json::to_vec(self).expect("an entry has only numbers and texts").into()
+    }
 }
 
 /// The content of an entry. A log has the number of its entry, and a cut has the number of its first log.
@@ -80,7 +103,13 @@ pub struct Cut {
 }
 
 impl Cut {
-    pub(crate) fn range(&self) -> TimeRange {
+    /// Returns the numbers of its logs.
+    pub fn log_numbers(&self) -> impl Iterator<Item = u64> {
+        self.logs.keys().copied()
+    }
+
+    /// Returns the times of its window.
+    pub fn range(&self) -> TimeRange {
         TimeRange::new(self.window, self.window.saturating_add(BLOCK_DURATION - 1))
     }
 }
@@ -169,7 +198,10 @@ pub struct Catalog {
     pub(crate) storage: Arc<dyn Storage>,
     /// Set when the catalog has been read for the first time.
     id: Arc<OnceLock<String>>,
+    first: OnceLock<Entry>,
     state: Mutex<Arc<State>>,
+    /// The stored form of the entries that a new member needs.
+    copies: Mutex<BTreeMap<u64, Bytes>>,
     /// The last time at which the catalog was read to its end, in ms.
     read_at: AtomicI64,
     /// Held while an entry is added. Otherwise, the tasks of this member would compete for each number.
@@ -180,7 +212,15 @@ impl Catalog {
     /// Creates a catalog that is not [open](Self::open) yet.
     pub fn new(storage: Arc<dyn Storage>) -> Self {
         let read_at = storage.now().into();
-        Self { storage, id: Arc::default(), state: Mutex::default(), read_at, adding: Default::default() }
+        Self {
+            storage,
+            id: Arc::default(),
+            first: OnceLock::new(),
+            copies: Mutex::default(),
+            state: Mutex::default(),
+            read_at,
+            adding: Default::default(),
+        }
     }
 
     /// Reads the catalog, and creates it if it does not exist.
@@ -188,10 +228,57 @@ impl Catalog {
         if self.read(1).await?.is_none() {
             self.create(1, Event::Journal {}).await?;
         }
-        let id = self.read_existing(1).await?.id;
+        let first = self.read_existing(1).await?;
         self.load().await?;
-        self.id.get_or_init(|| id);
+        self.check_end().await?;
+        self.id.get_or_init(|| self.first.get_or_init(|| first).id.clone());
         Ok(())
+    }
+
+    /// Fails if one of the next free numbers has a log.
+    async fn check_end(&self) -> Result<()> {
+        let next = self.state().next;
+        let check = |number: u64| async move {
+            let folder = log_folder(number);
+            // Another member may have added both in the meantime.
+            if self.storage.get(&key(&folder, 1)).await?.is_none() || self.read(number).await?.is_some() {
+                return Ok(());
+            }
+            let reason = format!("it was deleted; restore it, or remove {folder} to give up the samples of that log");
+            Err(JournalError::Damaged { key: key(CATALOG, number), reason })
+        };
+        stream::iter(next..next + CHECKED_LOGS).map(check).buffered(CONCURRENT_READS).try_collect().await
+    }
+
+    /// Writes the entries again if the bucket has lost the last one.
+    pub(crate) async fn repair(&self) -> Result<()> {
+        let state = self.state();
+        self.copies.lock().retain(|number, _| *number == 1 || *number >= state.from);
+        let last = key(CATALOG, state.next.saturating_sub(1));
+        // After a long pause of this member, the others may have deleted it.
+        if self.storage.get(&last).await?.is_some() || self.has_paused(self.storage.now()) {
+            return Ok(());
+        }
+        tracing::error!(key = last, "the bucket has lost the end of the catalog, writing it again");
+        let copies = self.copies.lock().clone();
+        for (number, json) in copies {
+            self.storage.create(&key(CATALOG, number), json).await?;
+        }
+        Ok(())
+    }
+
+    fn has_paused(&self, now: i64) -> bool {
+        elapsed(self.read_at.load(Ordering::Relaxed), now) > MAX_PAUSE
+    }
+
+    /// See [`Entry::origin`].
+    pub(crate) fn origin(&self) -> String {
+        self.first.get().map(Entry::origin).unwrap_or_default()
+    }
+
+    /// Returns whether the bucket may have blocks for the window of a cut from the time before a restore.
+    pub(crate) fn may_repeat(&self, cut: &Cut) -> bool {
+        self.first.get().and_then(|first| first.restored) >= Some(cut.window)
     }
 
     /// Returns the random ID of the journal. It is empty until the catalog is open.
@@ -204,14 +291,14 @@ impl Catalog {
         Arc::clone(&self.id)
     }
 
-    /// Reads the catalog without changing it. Returns the numbers of the logs whose samples are not in blocks yet.
+    /// Reads the catalog without changing it. Returns the cuts whose samples are not in blocks yet.
     ///
     /// # Errors
     /// [`JournalError`] if the bucket fails, or an entry is missing or damaged.
-    pub async fn unflushed_logs(&self) -> Result<Vec<u64>> {
+    pub async fn unflushed_cuts(&self) -> Result<Vec<Cut>> {
         self.load().await?;
         let state = self.state();
-        Ok(state.cuts.values().filter(|cut| cut.done.is_none()).flat_map(|cut| cut.logs.keys().copied()).collect())
+        Ok(state.cuts.values().filter(|cut| cut.done.is_none()).cloned().collect())
     }
 
     pub(crate) fn state(&self) -> Arc<State> {
@@ -245,7 +332,7 @@ impl Catalog {
     /// Reads the catalog to its end.
     pub(crate) async fn refresh(&self) -> Result<Arc<State>> {
         let now = self.storage.now();
-        if elapsed(self.read_at.load(Ordering::Relaxed), now) > MAX_PAUSE {
+        if self.has_paused(now) {
             self.load().await?;
         }
         loop {
@@ -263,6 +350,7 @@ impl Catalog {
         loop {
             let state = self.refresh().await?;
             let Some(event) = decide(&state) else { return Ok(None) };
+            self.repair().await?;
             if let Some(entry) = self.create(state.next, event).await? {
                 self.advance(state.next, entry);
                 return Ok(Some(state.next));
@@ -280,16 +368,28 @@ impl Catalog {
 
     /// Returns the entry, or `None` if the number is taken.
     async fn create(&self, number: u64, event: Event) -> Result<Option<Entry>> {
-        let entry =
-            Entry { version: VERSION, id: format!("{:032x}", rand::random::<u128>()), time: self.storage.now(), event };
-        let json = serde_json::to_vec(&entry).expect("an entry has only numbers and texts");
-        Ok(self.storage.create(&key(CATALOG, number), json.into()).await?.then_some(entry))
+        let entry = Entry {
+            version: VERSION,
+            id: format!("{:032x}", rand::random::<u128>()),
+            time: self.storage.now(),
+            restored: None,
+            event,
+        };
+        let json = entry.to_json();
+        if !self.storage.create(&key(CATALOG, number), json.clone()).await? {
+            return Ok(None);
+        }
+        self.copies.lock().insert(number, json);
+        Ok(Some(entry))
     }
 
     async fn read(&self, number: u64) -> Result<Option<Entry>> {
         let key = key(CATALOG, number);
-        let json = self.storage.get(&key).await?;
-        json.map(|json| parse(&json)).transpose().map_err(|reason| JournalError::Damaged { key, reason })
+        let Some(json) = self.storage.get(&key).await? else { return Ok(None) };
+        let entry = parse(&json).map_err(|reason| JournalError::Damaged { key, reason })?;
+        // The response may share a much larger buffer.
+        self.copies.lock().insert(number, Bytes::copy_from_slice(&json));
+        Ok(Some(entry))
     }
 
     async fn read_existing(&self, number: u64) -> Result<Entry> {
@@ -298,12 +398,6 @@ impl Catalog {
             .await?
             .ok_or_else(|| JournalError::Damaged { key: key(CATALOG, number), reason: reason.to_owned() })
     }
-}
-
-/// Returns the key of the segment that an entry of the catalog leaves out of the blocks, if it does so.
-pub fn skipped_segment(entry: &[u8]) -> Option<String> {
-    let Event::Skip { log, segment, .. } = parse(entry).ok()?.event else { return None };
-    Some(key(&log_folder(log), segment))
 }
 
 fn parse(json: &[u8]) -> Result<Entry, String> {

@@ -39,8 +39,8 @@ mod upkeep;
 mod writer;
 
 pub use batch::{Batch, CompressedRecords, MAX_BATCH_BYTES};
-pub use blocks::{Blocks, BucketBlocks, write_head};
-pub use catalog::{Catalog, Cut, skipped_segment};
+pub use blocks::{Blocks, BucketBlocks, block_source, write_head};
+pub use catalog::{Catalog, Cut, entries};
 pub use compute::compute;
 pub use error::JournalError;
 pub use eviction::{Explosion, Growth};

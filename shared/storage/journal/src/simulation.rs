@@ -246,6 +246,19 @@ async fn a_damaged_segment_is_reported_until_it_is_restored_or_skipped() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lost_end_of_the_catalog_is_written_again_or_refused() {
+    let (world, process) = single().await;
+    let entry = key(crate::storage::CATALOG, 2);
+    let original = world.lock().objects.remove(&entry).unwrap().0;
+    let member = world.member(0).unwrap();
+    let error = crate::Catalog::new(Arc::clone(&member.catalog.storage)).open().await.unwrap_err();
+    assert!(error.to_string().contains(&entry), "{error}");
+    sleep(2 * member.timing.upkeep).await;
+    assert_eq!(world.lock().objects[&entry].0, original);
+    drop(process);
+}
+
+#[tokio::test(start_paused = true)]
 async fn old_objects_are_deleted_and_new_members_do_without_them() {
     let (world, mut _process) = single().await;
     for round in 1..=3 {

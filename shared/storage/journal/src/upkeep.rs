@@ -22,7 +22,17 @@ const CONCURRENT_DELETES: usize = 16;
 impl Journal {
     pub(crate) async fn keep_up(&self) {
         // Deleting takes minutes, and must not delay blocks.
-        tokio::join!(biased; self.keep_cutting(), self.keep_deleting());
+        tokio::join!(biased; self.keep_cutting(), self.keep_deleting(), self.keep_repairing());
+    }
+
+    async fn keep_repairing(&self) {
+        loop {
+            sleep(self.timing.upkeep).await;
+            if let Err(error) = self.catalog.repair().await {
+                // The reader reports that the bucket fails.
+                tracing::debug!(%error, "cannot check the end of the catalog");
+            }
+        }
     }
 
     async fn keep_cutting(&self) {
@@ -132,7 +142,8 @@ impl Journal {
         // If the cut is still not done, none of its samples were dropped or deleted while they were collected.
         let state = self.catalog.refresh().await?;
         let Some(cut) = state.undone(number) else { return Ok(()) };
-        let samples = self.blocks.write(self.catalog.id(), cut, slots).await?;
+        let cut = Cut { is_late: cut.is_late || self.catalog.may_repeat(cut), ..cut.clone() };
+        let samples = self.blocks.write(&self.catalog.origin(), &cut, slots).await?;
         self.catalog.append(|state| state.undone(number).map(|_| Event::Done { cut: number, samples })).await?;
         tracing::info!(cut = number, window = rfc3339(cut.window), samples, "wrote the blocks of a cut");
         Ok(())

@@ -27,6 +27,9 @@ pub(in crate::bucket) struct State {
     /// The keys of the last objects of the journals in the backup. They hold only until the next state.
     #[serde(default)]
     pub(in crate::bucket) journal_ends: Vec<String>,
+    /// The names of the journals whose members upload their blocks to the bucket.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(in crate::bucket) own_journals: BTreeSet<String>,
     /// Those of the blocks that the bucket lacks, because they were made from [lost segments](super::journals::lost).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(in crate::bucket) unrestored: BTreeSet<BlockId>,
@@ -46,7 +49,15 @@ impl State {
     pub(in crate::bucket) fn new(time: i64, blocks: BTreeSet<BlockId>, deletions: &[Request]) -> Self {
         let deletions =
             deletions.iter().map(|request| String::from_utf8_lossy(&request.to_json()).into_owned()).collect();
-        Self { version: 1, time, blocks, deletions, journal_ends: Vec::new(), unrestored: BTreeSet::new() }
+        Self {
+            version: 1,
+            time,
+            blocks,
+            deletions,
+            journal_ends: Vec::new(),
+            own_journals: BTreeSet::new(),
+            unrestored: BTreeSet::new(),
+        }
     }
 
     /// Returns the state of a backup that has none, because an older version has written it or its first run was interrupted.
@@ -79,10 +90,17 @@ impl States {
         })
     }
 
+    /// Returns the newest state, or an empty one.
+    pub(in crate::bucket) async fn newest(&self) -> anyhow::Result<State> {
+        match self.times.last() {
+            Some(last) => self.read(*last).await,
+            None => Ok(State::new(0, BTreeSet::new(), &[])),
+        }
+    }
+
     /// Describes the last objects of the journals that the backup has lost since its newest state.
     pub(in crate::bucket) async fn lost_journal_ends(&self) -> anyhow::Result<Vec<String>> {
-        let Some(last) = self.times.last() else { return Ok(Vec::new()) };
-        match self.read(*last).await {
+        match self.newest().await {
             Ok(state) => super::journals::lost_ends(&self.backup, &state.journal_ends).await,
             Err(error) => Ok(vec![error.to_string()]),
         }

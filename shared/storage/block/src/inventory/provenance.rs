@@ -53,6 +53,9 @@ pub struct Provenance {
     /// deduplication takes shares for replicas, and its default function doubles the samples of a pair.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
     pub merged_by_thanos: Option<(i64, i64)>,
+    /// The first and the last time of each window whose block was written without a lost segment of its journal, in ms.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "BTreeSet::is_empty")]
+    pub incomplete: BTreeSet<(i64, i64)>,
     /// The metrics for which a merge has united the samples of receivers that take turns. Two servers may have written these instead.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "MetricSet::is_empty")]
     pub two_servers: MetricSet,
@@ -139,6 +142,7 @@ impl Provenance {
             result: Some(id),
             edits: inputs.iter().flat_map(|meta| edits(meta)).collect(),
             deletions: all.iter().flat_map(|input| input.deletions.clone()).collect(),
+            incomplete: all.iter().flat_map(|input| input.incomplete.clone()).collect(),
             thanos_receiver: inputs.iter().any(|meta| is_of_thanos_receiver(meta)),
             ..Self::default()
         };

@@ -2,16 +2,18 @@
 //!
 //! Members wait an hour for a lost segment, and `restore` can put it back in that time. Afterwards they write their blocks without it. They
 //! do not notice the loss of the last segments of a log, and write the end marker in their place. Such segments become blocks with late samples.
+//! So do the logs of a cut whose blocks are lost before a backup has copied them.
 //!
 //! For example, a backup copies segment 7 at 12:00. The bucket loses it, and the members skip it at 15:00. The next backup writes it as a
 //! block of the backup, and fails until `restore` has copied that block.
 //!
-//! The invariant: a backup deletes its copy of a segment only if the samples are in one of its blocks.
+//! The invariant: a backup deletes its copy of a segment without making a block only if members have read it, and their blocks of that window exist.
 
-use super::{CONCURRENT_OBJECTS, Journal, read};
+use super::listing::{CONCURRENT_OBJECTS, Journal, damaged, read};
 use farview_block::lineage::sources;
 use farview_block::{BlockId, FetchedBlock, Inventory};
-use farview_journal::{BucketBlocks, JournalMetrics, is_damaged, skipped_segment};
+use farview_journal::{BucketBlocks, JournalMetrics, block_source, entries, is_damaged};
+use farview_model::Labels;
 use farview_objstore::Bucket;
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
@@ -19,15 +21,37 @@ use std::collections::BTreeSet;
 /// The `thanos.source` of the blocks that are made from lost segments.
 const SOURCE: &str = "bucket.salvage";
 /// Size of the segments from which a further block begins, in bytes.
-const MAX_BYTES: usize = 16 << 20;
+const MAX_BYTES: usize = 32 << 20;
 
 /// The buckets for the blocks of lost segments. The journal may be in another one.
 #[derive(Clone, Copy)]
 pub(in crate::bucket) struct BlockBuckets<'a> {
     /// The bucket of the services.
     pub(in crate::bucket) live: &'a Bucket,
-    /// The backup, if the blocks are written there instead.
-    pub(in crate::bucket) backup: Option<&'a Bucket>,
+    pub(in crate::bucket) backup: &'a Bucket,
+    /// Whether the blocks are written to the backup.
+    pub(in crate::bucket) is_backup: bool,
+    /// The names of the journals whose blocks belong there; empty if these are unknown. Installations can share a bucket for journals.
+    pub(in crate::bucket) own: &'a BTreeSet<String>,
+}
+
+/// The messages about a copy of journals.
+#[derive(Default)]
+pub(in crate::bucket) struct Report {
+    pub(in crate::bucket) notes: Vec<String>,
+    pub(in crate::bucket) problems: Vec<String>,
+    pub(super) has_added_samples: bool,
+}
+
+/// A journal in the bucket of its members, and its copy in a backup.
+#[derive(Clone, Copy)]
+pub(super) struct Comparison<'a> {
+    pub(super) folder: &'a str,
+    pub(super) bucket: &'a Bucket,
+    pub(super) live: &'a Journal,
+    pub(super) backup: &'a Bucket,
+    pub(super) saved: &'a Journal,
+    pub(super) blocks: BlockBuckets<'a>,
 }
 
 /// Returns the folder of the log of a segment, with a slash at its end.
@@ -35,89 +59,158 @@ fn log_of(key: &str) -> &str {
     key.trim_end_matches(|letter: char| letter.is_ascii_digit())
 }
 
-/// Returns the keys of the segments of a `saved` journal that the members of the `live` one in `bucket` will not read any more.
-pub(super) async fn given_up(
-    bucket: &Bucket,
-    folder: &str,
-    live: &Journal,
-    saved: &Journal,
-) -> anyhow::Result<BTreeSet<String>> {
-    let keys = Vec::from_iter(live.catalog.difference(&saved.catalog).cloned());
-    let entries = stream::iter(keys).map(|key| async move { read(bucket, &key).await }).buffered(CONCURRENT_OBJECTS);
-    let entries: Vec<_> = entries.try_collect().await?;
-    let skipped =
-        entries.iter().flatten().filter_map(|entry| skipped_segment(entry)).map(|key| format!("{folder}/{key}"));
-    let mut lost = BTreeSet::from_iter(skipped.filter(|key| saved.logs.contains(key)));
-    for end in live.end_markers.difference(&saved.end_markers) {
-        lost.extend(saved.objects(log_of(end)).filter(|key| *key >= end).cloned());
-    }
-    Ok(&lost - &saved.end_markers)
-}
-
-/// Copies the segments that members still wait for from a backup into their bucket. Returns their keys.
-pub(super) async fn put_back(
-    backup: &Bucket,
-    bucket: &Bucket,
-    live: &Journal,
-    saved: &Journal,
-) -> anyhow::Result<Vec<String>> {
-    let keys = live.unflushed.iter().flat_map(|log| saved.objects(log).filter(|key| !live.has_ended_before(log, key)));
-    let repair = |key: String| async move {
-        let found = read(bucket, &key).await?;
-        if found.as_ref().is_some_and(|content| !is_damaged(content)) {
-            return anyhow::Ok(None);
-        }
-        let Some(content) = read(backup, &key).await?.filter(|content| !is_damaged(content)) else { return Ok(None) };
-        match found {
-            Some(_) => bucket.put(&key, content).await?,
-            None => {
-                let is_created = bucket.create(&key, content).await?;
-                anyhow::ensure!(is_created, "a member has ended its log at {key}; run the command again");
+impl Comparison<'_> {
+    /// Copies the entries that are lost or damaged before the end of the catalog into the bucket.
+    pub(super) async fn put_back_entries(&self, report: &mut Report) -> anyhow::Result<()> {
+        // Members delete old entries, and only read the first one of them.
+        let count = if self.live.damage.is_some() { usize::MAX } else { 1 };
+        let is_intact = |entry: &bytes::Bytes| entries::id(entry).is_some();
+        for key in self.saved.catalog.iter().take(count).filter(|key| Some(*key) <= self.live.catalog.last()) {
+            if read(self.bucket, key).await?.filter(is_intact).is_none()
+                && let Some(entry) = read(self.backup, key).await?.filter(is_intact)
+            {
+                self.bucket.put(key, entry).await?;
+                report.notes.push(format!("{key}: restored"));
             }
         }
-        Ok(Some(key))
-    };
-    let repairs = stream::iter(Vec::from_iter(keys.cloned())).map(repair).buffered(CONCURRENT_OBJECTS);
-    Ok(repairs.try_collect::<Vec<_>>().await?.into_iter().flatten().collect())
+        Ok(())
+    }
+
+    /// Copies the segments that members still wait for into the bucket.
+    pub(super) async fn put_back_segments(&self, report: &mut Report) -> anyhow::Result<()> {
+        let keys = self
+            .live
+            .unflushed
+            .keys()
+            .flat_map(|log| self.saved.objects(log).filter(|key| !self.live.has_ended_before(log, key)));
+        let check = |key: String| async move {
+            anyhow::Ok((read(self.bucket, &key).await?.map(|content| is_damaged(&content)), key))
+        };
+        let checks = stream::iter(Vec::from_iter(keys.cloned())).map(check).buffered(CONCURRENT_OBJECTS);
+        for (found, key) in
+            checks.try_collect::<Vec<_>>().await?.into_iter().filter(|(damage, _)| *damage != Some(false))
+        {
+            let Some(content) = intact(&key, read(self.backup, &key).await?, report) else { continue };
+            match found {
+                Some(_) => self.bucket.put(&key, content).await?,
+                None => {
+                    let is_created = self.bucket.create(&key, content).await?;
+                    anyhow::ensure!(is_created, "a member has ended its log at {key}; run the command again");
+                }
+            }
+            report.notes.push(format!("{key}: restored"));
+        }
+        Ok(())
+    }
+
+    /// Returns the keys of the saved segments that members have gone on without.
+    async fn given_up(&self) -> anyhow::Result<BTreeSet<String>> {
+        let Self { folder, bucket, live, saved, .. } = *self;
+        let keys = Vec::from_iter(live.catalog.difference(&saved.catalog).cloned());
+        let new = stream::iter(keys).map(|key| async move { read(bucket, &key).await }).buffered(CONCURRENT_OBJECTS);
+        let new: Vec<_> = new.try_collect().await?;
+        let skipped = new.iter().flatten().filter_map(|entry| entries::skipped_segment(entry));
+        let mut lost =
+            BTreeSet::from_iter(skipped.map(|key| format!("{folder}/{key}")).filter(|key| saved.logs.contains(key)));
+        for end in live.end_markers.difference(&saved.end_markers) {
+            lost.extend(saved.objects(log_of(end)).filter(|key| *key >= end).cloned());
+        }
+        Ok(&lost - &saved.end_markers)
+    }
+
+    /// Writes the saved samples as blocks that are neither in the journal of the members nor in their blocks.
+    pub(super) async fn salvage(&self, report: &mut Report) -> anyhow::Result<()> {
+        let is_flushed = |log: &&String| self.live.damage.is_none() && !self.live.unflushed.contains_key(*log);
+        self.salvage_logs(self.saved.unflushed.keys().filter(is_flushed).collect(), report).await?;
+        let keys = Vec::from_iter(self.given_up().await?);
+        if !keys.is_empty() && self.is_own() {
+            let known = self.known_sources().await?;
+            for of_log in Vec::from_iter(keys.chunk_by(|a, b| log_of(a) == log_of(b))) {
+                self.write_blocks(of_log, |source, _| known.contains(&source), report).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes those streams of some saved logs as blocks for which the block of their cut does not exist.
+    pub(super) async fn salvage_logs(&self, logs: Vec<&String>, report: &mut Report) -> anyhow::Result<()> {
+        if logs.is_empty() || !self.is_own() {
+            return Ok(());
+        }
+        let known = self.known_sources().await?;
+        let first = format!("{}/{}", self.folder, entries::first_key());
+        let origins = [read(self.bucket, &first).await?, read(self.backup, &first).await?];
+        let id = origins[1].as_deref().and_then(entries::id);
+        let origins = origins.iter().flatten().filter(|entry| entries::id(entry) == id);
+        let origins = Vec::from_iter(origins.filter_map(|entry| entries::origin(entry)));
+        for log in logs {
+            let cut = &self.saved.unflushed[log];
+            // Only the segments tell which streams a cut has. That is too much to read in each backup.
+            if self.blocks.is_backup && known.iter().any(|source| source.time() == cut.range().mint) {
+                continue;
+            }
+            let is_known = |source: BlockId, external: &Labels| {
+                known.contains(&source)
+                    || origins.iter().any(|origin| known.contains(&block_source(origin, cut, external)))
+            };
+            self.write_blocks(&Vec::from_iter(self.saved.objects(log).cloned()), is_known, report).await?;
+        }
+        Ok(())
+    }
+
+    fn is_own(&self) -> bool {
+        self.blocks.own.is_empty() || self.blocks.own.contains(self.folder.rsplit('/').next().unwrap_or_default())
+    }
+
+    async fn known_sources(&self) -> anyhow::Result<BTreeSet<BlockId>> {
+        let mut known = served_sources(&Inventory::read(self.blocks.live).await?);
+        known.extend(served_sources(&Inventory::read(self.blocks.backup).await?));
+        Ok(known)
+    }
+
+    /// Writes saved segments of one log as blocks.
+    async fn write_blocks(
+        &self,
+        keys: &[String],
+        is_known: impl Fn(BlockId, &Labels) -> bool,
+        report: &mut Report,
+    ) -> anyhow::Result<()> {
+        let target = if self.blocks.is_backup { self.blocks.backup } else { self.blocks.live };
+        let scratch = tempfile::tempdir()?;
+        let blocks = BucketBlocks::new(target, scratch.path().join("blocks"), SOURCE, JournalMetrics::default())?;
+        let mut segments = Vec::new();
+        let mut samples = 0;
+        for keys in keys.chunks(CONCURRENT_OBJECTS) {
+            let found = futures::future::try_join_all(keys.iter().map(|key| read(self.backup, key))).await?;
+            segments.extend(keys.iter().zip(found).filter_map(|(key, content)| intact(key, content, report)));
+            if segments.iter().map(bytes::Bytes::len).sum::<usize>() >= MAX_BYTES {
+                samples += blocks.write_segments(&std::mem::take(&mut segments), &is_known).await?;
+            }
+        }
+        samples += blocks.write_segments(&segments, &is_known).await?;
+        if samples > 0 {
+            report.has_added_samples = true;
+            report.notes.push(format!(
+                "{}: {samples} lost samples are in new blocks in {}",
+                self.folder,
+                target.name()
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the content of a segment of the backup, or reports that it is damaged.
+fn intact(key: &str, content: Option<bytes::Bytes>, report: &mut Report) -> Option<bytes::Bytes> {
+    let content = content.filter(|content| !is_damaged(content));
+    report.problems.extend(content.is_none().then(|| format!("{} from the backup", damaged(key))));
+    content
 }
 
 /// Returns the sources of the blocks that a bucket serves.
 fn served_sources(bucket: &Inventory) -> BTreeSet<BlockId> {
     let served = bucket.described().filter(|(entry, block)| entry.state.is_in_use() && block.is_intact());
     served.flat_map(|(_, block)| sources(&block.meta)).copied().collect()
-}
-
-/// Writes segments of a backup as blocks, unless these exist. Returns the number of samples, and the keys that cannot be read.
-pub(super) async fn salvage(
-    backup: &Bucket,
-    keys: &BTreeSet<String>,
-    buckets: BlockBuckets<'_>,
-) -> anyhow::Result<(u64, Vec<String>)> {
-    let mut samples = 0;
-    let mut unreadable = Vec::new();
-    if keys.is_empty() {
-        return Ok((samples, unreadable));
-    }
-    let mut known = BTreeSet::new();
-    for bucket in buckets.backup.into_iter().chain([buckets.live]) {
-        known.extend(served_sources(&Inventory::read(bucket).await?));
-    }
-    let target = buckets.backup.unwrap_or(buckets.live);
-    let scratch = tempfile::tempdir()?;
-    let blocks = BucketBlocks::new(target, scratch.path().join("blocks"), SOURCE, JournalMetrics::default())?;
-    let mut segments = Vec::new();
-    let mut keys = keys.iter().peekable();
-    while let Some(key) = keys.next() {
-        match read(backup, key).await?.filter(|content| !is_damaged(content)) {
-            Some(content) => segments.push(content),
-            None => unreadable.push(key.clone()),
-        }
-        let is_full = segments.iter().map(bytes::Bytes::len).sum::<usize>() >= MAX_BYTES;
-        if is_full || keys.peek().is_none_or(|next| log_of(next) != log_of(key)) {
-            samples += blocks.write_segments(&std::mem::take(&mut segments), |source| known.contains(&source)).await?;
-        }
-    }
-    Ok((samples, unreadable))
 }
 
 /// Returns those blocks of a backup from lost segments that are `wanted`, and whose samples the bucket lacks.

@@ -1,0 +1,207 @@
+//! Tests backups and restores of journals.
+
+use super::super::{Restore, Verify};
+use super::*;
+use farview_block::JOURNALS;
+
+/// Returns a valid object of a log that contains `text`.
+fn segment(text: &str) -> Vec<u8> {
+    let text = format!("segment {text}");
+    [b"FVJ1", &crc_fast::crc32_iscsi(text.as_bytes()).to_le_bytes(), text.as_bytes()].concat()
+}
+
+/// Returns a bucket with a journal. Each object contains `text`.
+async fn journal(dir: &tempfile::TempDir, entries: &[(u64, &str)], segments: &[&str], text: &str) -> Bucket {
+    let bucket = BucketConfig::folder(dir.path()).open(metrics()).unwrap();
+    for (number, event) in entries {
+        let json = format!(r#"{{"version":1,"id":"{text}","time":5,{event}}}"#);
+        bucket.put(&format!("{JOURNALS}/j/catalog/{number:010}"), json.into()).await.unwrap();
+    }
+    for key in segments {
+        bucket.put(&format!("{JOURNALS}/j/{key}"), segment(text).into()).await.unwrap();
+    }
+    bucket
+}
+
+fn flags(bucket: &tempfile::TempDir, backup: &tempfile::TempDir) -> [String; 2] {
+    let flag = |name, dir: &tempfile::TempDir| {
+        format!("--{name}.config={{type: FILESYSTEM, config: {{directory: {:?}}}}}", dir.path())
+    };
+    [flag("objstore", bucket), flag("objstore-backup", backup)]
+}
+
+async fn run<T: Tool>(bucket: &tempfile::TempDir, backup: &tempfile::TempDir) -> (bool, String) {
+    let tool: T = farview_config::parse(flags(bucket, backup)).unwrap();
+    let mut out = Vec::new();
+    (tool.run(&mut out).await.unwrap(), String::from_utf8(out).unwrap())
+}
+
+#[tokio::test]
+async fn journals_without_a_common_entry_are_not_mixed() {
+    let [new, old] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let shared = "logs/0000000001/0000000001";
+    let close = |from: u64| format!(r#""close":{{"cut":1,"late":false,"from":{from},"newest_window":0}}"#);
+    let from = journal(&new, &[(9, &close(9))], &[shared], "new").await;
+    let to = journal(&old, &[(2, &close(2))], &[shared, "logs/0000000002/0000000001"], "old").await;
+    let (is_done, said) = run::<Restore>(&old, &new).await;
+    assert!(!is_done && said.contains("already has another"), "{said}");
+
+    // A block that cannot be read may have the samples of the old segments.
+    let broken = format!("{}/meta.json", BlockId::generate());
+    from.put(&broken, "{".into()).await.unwrap();
+    assert!(!run::<Backup>(&new, &old).await.0);
+    assert_eq!(to.list(JOURNALS).await.unwrap().len(), 4);
+    from.delete(&broken).await.unwrap();
+    assert!(run::<Backup>(&new, &old).await.0);
+    assert_eq!(to.list(JOURNALS).await.unwrap().len(), 2);
+    assert_eq!(to.get(&format!("{JOURNALS}/j/{shared}"), 20).await.unwrap(), segment("new"));
+}
+
+#[tokio::test]
+async fn each_lost_or_damaged_object_of_a_journal_is_named() {
+    let log = r#""log":{"cut":2,"window":0,"member":"a"}"#;
+    let entries = [(1, r#""journal":{}"#), (2, log), (3, log)];
+    let segments = ["logs/0000000002/0000000001", "logs/0000000002/0000000002", "logs/0000000003/0000000001"];
+    for key in segments.into_iter().chain(["catalog/0000000002", "catalog/0000000003"]) {
+        let [live, saved, empty] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let bucket = journal(&live, &entries, &segments, "a").await;
+        let backup = journal(&saved, &[], &[], "").await;
+        assert!(run::<Backup>(&live, &saved).await.0);
+        assert!(run::<Verify>(&saved, &empty).await.0);
+        let path = format!("{JOURNALS}/j/{key}");
+        let is_named = |(is_done, said): (bool, String)| !is_done && said.contains(key);
+
+        backup.put(&path, "".into()).await.unwrap();
+        assert!(is_named(run::<Verify>(&saved, &empty).await), "{key}");
+        backup.delete(&path).await.unwrap();
+        assert!(is_named(run::<Verify>(&saved, &empty).await), "{key}");
+        assert!(is_named(run::<Restore>(&empty, &saved).await), "{key}");
+
+        assert!(run::<Backup>(&live, &saved).await.0, "{key}");
+        bucket.delete(&path).await.unwrap();
+        assert!(!run::<Backup>(&live, &saved).await.0, "{key}");
+        assert!(backup.size(&path).await.is_ok(), "{key}");
+    }
+}
+
+#[tokio::test]
+async fn segments_whose_samples_are_in_blocks_leave_the_backup() {
+    let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let entries = [(1, r#""journal":{}"#), (2, r#""log":{"cut":2,"window":0,"member":"a"}"#)];
+    let segments = ["logs/0000000002/0000000001", "logs/0000000002/0000000002"];
+    journal(&live, &entries, &segments, "a").await;
+    assert!(run::<Backup>(&live, &saved).await.0);
+    let bucket = journal(&live, &[(3, r#""done":{"cut":2,"samples":1}"#)], &[], "a").await;
+    write_cut(&bucket).await;
+    let deleted = format!("{JOURNALS}/j/{}", segments[0]);
+    bucket.delete(&deleted).await.unwrap();
+    assert!(run::<Backup>(&live, &saved).await.0);
+    assert!(run::<Verify>(&saved, &live).await.0 && !saved.path().join(deleted).exists());
+}
+
+/// Returns a segment with two samples of the tenant `a`.
+fn two_samples() -> bytes::Bytes {
+    std::fs::read("../../shared/storage/journal/testdata/segment").unwrap().into()
+}
+
+/// Writes a block for the first window, as members do before their cut is done.
+async fn write_cut(bucket: &Bucket) {
+    let scratch = tempfile::tempdir().unwrap();
+    let blocks = farview_journal::BucketBlocks::new(bucket, scratch.path().into(), "receive", Default::default());
+    blocks.unwrap().write_segments(&[two_samples(), two_samples()], |_, _| false).await.unwrap();
+}
+
+/// Returns a bucket whose only log has two segments with two samples each, and their keys. A backup has copied them.
+async fn saved_log(live: &tempfile::TempDir, saved: &tempfile::TempDir) -> (Bucket, [String; 2]) {
+    let entries = [(1, r#""journal":{}"#), (2, r#""log":{"cut":2,"window":0,"member":"a"}"#)];
+    let bucket = journal(live, &entries, &[], "a").await;
+    let keys = [1, 2].map(|number| format!("{JOURNALS}/j/logs/0000000002/{number:010}"));
+    for key in &keys {
+        bucket.put(key, two_samples()).await.unwrap();
+    }
+    assert!(run::<Backup>(live, saved).await.0);
+    (bucket, keys)
+}
+
+#[tokio::test]
+async fn restore_puts_back_the_objects_that_members_wait_for() {
+    let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (bucket, keys) = saved_log(&live, &saved).await;
+    bucket.put(&keys[0], "damaged".into()).await.unwrap();
+    bucket.delete(&keys[1]).await.unwrap();
+    let (is_done, said) = run::<Backup>(&live, &saved).await;
+    assert!(!is_done && keys.iter().all(|key| said.contains(key)), "{said}");
+    let entry = format!("{JOURNALS}/j/catalog/0000000002");
+    bucket.put(&entry, "damaged".into()).await.unwrap();
+    assert!(run::<Restore>(&live, &saved).await.0);
+    for key in keys.into_iter().chain([entry]) {
+        assert_eq!(std::fs::read(live.path().join(&key)).unwrap(), std::fs::read(saved.path().join(&key)).unwrap());
+    }
+}
+
+#[tokio::test]
+async fn the_samples_of_a_segment_that_members_have_given_up_are_restored_once() {
+    for (is_last, backups) in [(false, 0), (false, 2), (true, 0), (true, 2)] {
+        let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (bucket, keys) = saved_log(&live, &saved).await;
+        bucket.delete(&keys[0]).await.unwrap();
+        write_cut(&bucket).await;
+        let mut events = vec![r#""done":{"cut":2,"samples":2}"#, r#""deleted":{"cut":2}"#];
+        match is_last {
+            true => bucket.put(&keys[1], farview_journal::end_marker()).await.unwrap(),
+            false => events.insert(0, r#""skip":{"cut":2,"log":2,"segment":1}"#),
+        }
+        journal(&live, &Vec::from_iter((3..).zip(events)), &[], "a").await;
+        for _ in 0..backups {
+            let (is_done, said) = run::<Backup>(&live, &saved).await;
+            assert!(!is_done && said.contains("restore --id="), "{said}");
+        }
+        for _ in 0..2 {
+            assert!(run::<Restore>(&live, &saved).await.0);
+        }
+        let blocks = Inventory::read(&bucket).await.unwrap();
+        assert_eq!(Vec::from_iter(blocks.described().map(|(_, block)| block.meta.stats.num_samples)), [2, 2]);
+        assert!(run::<Backup>(&live, &saved).await.0, "{is_last} {backups}");
+        assert_eq!(Inventory::read(&journal(&saved, &[], &[], "").await).await.unwrap().described().count(), 2);
+    }
+}
+
+#[tokio::test]
+async fn saved_logs_become_blocks_if_the_bucket_has_lost_their_blocks_or_has_another_journal() {
+    for (is_replaced, backups) in [(false, 0), (false, 1), (true, 0), (true, 1)] {
+        let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (bucket, _) = saved_log(&live, &saved).await;
+        if is_replaced {
+            std::fs::remove_dir_all(live.path().join(JOURNALS)).unwrap();
+            journal(&live, &[(1, r#""journal":{}"#)], &[], "other").await;
+        } else {
+            journal(&live, &[(3, r#""done":{"cut":2,"samples":2}"#)], &[], "a").await;
+        }
+        for _ in 0..backups {
+            assert!(!run::<Backup>(&live, &saved).await.0);
+        }
+        assert_eq!(run::<Restore>(&live, &saved).await.0, !is_replaced);
+        assert_eq!(Inventory::read(&bucket).await.unwrap().described().count(), 1, "{is_replaced} {backups}");
+    }
+}
+
+#[tokio::test]
+async fn a_restored_journal_keeps_its_id_and_gives_its_blocks_other_sources() {
+    use farview_journal::entries;
+    for (times, is_restored) in [
+        ("--min-time=-1d", true),
+        ("--max-time=1970-01-01T01:00:00Z", true),
+        ("--max-time=1969-01-01T00:00:00Z", false),
+    ] {
+        let [live, saved, empty] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        saved_log(&live, &saved).await;
+        let restore: Restore =
+            farview_config::parse(flags(&empty, &saved).into_iter().chain([times.to_owned()])).unwrap();
+        assert_eq!(restore.run(&mut Vec::new()).await.unwrap_or(false), is_restored, "{times}");
+        let first =
+            |dir: &tempfile::TempDir| std::fs::read(dir.path().join(JOURNALS).join("j").join(entries::first_key()));
+        let [old, new] = [&live, &empty].map(|dir| first(dir).unwrap_or_default());
+        assert_eq!(entries::id(&old) == entries::id(&new), is_restored);
+        assert_ne!(entries::origin(&old), entries::origin(&new));
+    }
+}
