@@ -4,7 +4,7 @@ use super::rhythm::{MAX_JOBS, Rhythm, STEADY_AFTER, interval_of};
 use super::targets::Target;
 use super::times::{BACKLOG_WITHIN, MAX_INTERVAL, MAX_SKEW, MIN_PAUSE, QUEUE_SPREAD};
 use super::twins::end_of_only_replica;
-use farview_model::{Labels, METRIC_NAME, Matcher, Slots, TimeRange};
+use farview_model::{Labels, TimeRange};
 use farview_storeapi::SenderInfo;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,10 +53,7 @@ fn is_relabelled(targets: &[&Target<'_>], now: i64) -> bool {
     let mut stopped: BTreeMap<String, usize> = BTreeMap::new();
     let mut going = BTreeSet::new();
     for target in behind.into_iter().take(MAX_COMPARED).chain(others.take(MAX_COMPARED)) {
-        // Another cluster can have a target with the same job and instance.
-        let labels = target.series.pairs().filter(|(name, _)| *name != METRIC_NAME);
-        let own = Vec::from_iter(labels.map(|(name, value)| Matcher::equal(name, value)));
-        let found = target.stream.select(&own, TimeRange::ALL, Slots::ALL);
+        let found = target.all_series(TimeRange::ALL);
         for series in found.iter().filter(|series| !series.has_ended()) {
             if Some(series.range().maxt) == end_of(target) {
                 *stopped.entry(series.metric_name().to_owned()).or_default() += 1;

@@ -7,13 +7,14 @@
 //!
 //! The invariant: each part of a backlog is compared when it arrives. If the scrapes of the twin have left the memory, it counts as different.
 
+use super::counterparts::Counterparts;
 use super::rhythm::interval_of;
-use super::targets::{Target, by_name, streams};
+use super::targets::Target;
 use super::times::{IN_MEMORY_FOR, MIN_PAUSE, QUEUE_SPREAD};
 use farview_head::Stream;
 use farview_model::{Labels, Slots, TimeRange};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The end of a silence advances in steps of this time, because each change is stored. In ms.
 const STEP: i64 = 30_000;
@@ -70,21 +71,48 @@ impl Silence {
             // A backlog stays in memory for longer than the scrapes with which it has been compared.
             times.mint = times.mint.max(targets.iter().filter(|one| !is_own(one)).map(Target::first).min()?);
         }
-        let mut other_streams = streams(targets);
-        other_streams.retain(|labels, _| **labels != replica);
-        let of_target = |replicas: Vec<&Target<'_>>| {
-            let own = replicas.iter().copied().find(is_own)?;
-            let others = Vec::from_iter(replicas.into_iter().filter(|one| !is_own(one)));
-            let first = self.first_of_target(own, &others, times)?;
-            // Another member may have all series of this target for one of the replicas.
-            let is_known = |stream: &&Stream| {
-                others.iter().any(|other| other.stream.external() == stream.external())
-                    || stream.versions(TimeRange::new(first - MIN_PAUSE, i64::MAX)).is_empty()
-                    || own.is_absent_from(stream, slots)
+        let counterparts = Counterparts::of(targets);
+        let is_running =
+            |stream: &&Stream| !stream.versions(TimeRange::new(times.mint - MIN_PAUSE, i64::MAX)).is_empty();
+        let running = counterparts.streams().filter(is_running).map(Stream::external);
+        let running = Vec::from_iter(running.filter(|other| **other != replica));
+        let mut jobs = BTreeSet::new();
+        let mut found = Vec::new();
+        for replicas in counterparts.targets() {
+            let Some(own) = replicas.iter().copied().find(is_own).filter(|own| own.last() >= times.mint) else {
+                continue;
             };
-            other_streams.values().all(is_known).then_some(first)
-        };
-        by_name(targets).into_values().filter_map(of_target).min()
+            let others = Vec::from_iter(replicas.into_iter().filter(|one| !is_own(one)));
+            // Another member may have all series of this target for one of the replicas.
+            let is_known = |other: &&Labels| {
+                others.iter().any(|one| one.stream.external() == *other)
+                    || counterparts.lacks(other, &own.up_labels(), slots)
+            };
+            found.extend(self.first_of_target(own, &others, times).filter(|_| running.iter().all(is_known)));
+            // Relabelling applies to all targets of a job.
+            if !others.is_empty() && jobs.insert(own.job()) {
+                let is_lacking = |series: &Labels| running.iter().all(|other| counterparts.lacks(other, series, slots));
+                found.extend(self.first_of_own_metric(own, &others, is_lacking));
+            }
+        }
+        found.into_iter().min()
+    }
+
+    /// Returns the first time of a metric of a target that the other replicas drop.
+    fn first_of_own_metric(
+        &self,
+        own: &Target<'_>,
+        others: &[&Target<'_>],
+        is_lacking: impl Fn(&Labels) -> bool,
+    ) -> Option<i64> {
+        let of_others = Vec::from_iter(others.iter().map(|other| other.all_series(TimeRange::ALL)));
+        let known = BTreeSet::from_iter(of_others.iter().flat_map(|all| all.iter()).map(|series| series.metric_name()));
+        let silence = TimeRange::new(self.from, self.until);
+        let all = own.all_series(silence);
+        // Only one agent may see a series that lasts for seconds.
+        let mut lasting = all.iter().filter(|series| series.range().maxt - series.range().mint > 2 * MIN_PAUSE);
+        let series = lasting.find(|series| !known.contains(series.metric_name()) && is_lacking(&series.labels()))?;
+        Some(series.range().mint.max(self.from))
     }
 
     /// Returns the times for which the replica has delivered samples that are not compared yet.

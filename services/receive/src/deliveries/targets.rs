@@ -5,7 +5,7 @@
 //! shows a queue that is stuck.
 
 use super::times::{MAX_INTERVAL, MAX_SKEW, MIN_PAUSE, QUEUE_SPREAD};
-use farview_head::record::{self, RecordWriter, SeriesId};
+use farview_head::record::SeriesId;
 use farview_head::{Selection, SeriesRef, Stream};
 use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange, is_stale_nan};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,18 +54,6 @@ pub(super) fn replica_times<'a>(all: &[Target<'a>]) -> BTreeMap<&'a Labels, Time
         *times = times.union(TimeRange::new(target.first(), target.last));
     }
     replicas
-}
-
-/// Returns the replicas of each target, by job and instance.
-pub(super) fn by_name<'t, 'a>(all: &'t [Target<'a>]) -> BTreeMap<[&'a str; 2], Vec<&'t Target<'a>>> {
-    let mut replicas: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    all.iter().for_each(|target| replicas.entry([target.job(), target.instance()]).or_default().push(target));
-    replicas
-}
-
-/// Returns the stream of each replica of a sender.
-pub(super) fn streams<'a>(all: &[Target<'a>]) -> BTreeMap<&'a Labels, &'a Stream> {
-    all.iter().map(|target| (target.stream.external(), target.stream)).collect()
 }
 
 /// Sets [`Target::has_silent_replica`] for the targets of a sender.
@@ -131,18 +119,23 @@ impl<'a> Target<'a> {
         scrapes.map(|(time, value)| (time, self.up.map(|_| value > 0.0))).collect()
     }
 
-    /// Returns whether the series in `slots` show that another replica does not have this target.
-    pub(super) fn is_absent_from(&self, replica: &Stream, slots: Slots) -> bool {
-        let key = record::key(&self.series.labels().with(&Labels::from_pairs([(METRIC_NAME, "up")])));
-        slots.contains(RecordWriter::new(replica.external()).slot(&key))
-            && replica.last_sample(&record::id(&key)).is_none()
+    /// Returns the labels of its series `up`.
+    pub(super) fn up_labels(&self) -> Labels {
+        self.series.labels().with(&Labels::from_pairs([(METRIC_NAME, "up")]))
     }
 
-    /// Returns whether it is an agent itself.
+    /// Returns its series with samples in a range. Another cluster can have a target with the same job and instance.
+    pub(super) fn all_series(&self, range: TimeRange) -> Selection {
+        let labels = self.series.pairs().filter(|(name, _)| *name != METRIC_NAME);
+        self.stream.select(&Vec::from_iter(labels.map(|(name, value)| Matcher::equal(name, value))), range, Slots::ALL)
+    }
+
+    /// Returns whether it is an agent, or another container in the pod of its own agent. Such a target ends with that agent.
     pub(super) fn is_agent(&self) -> bool {
-        let own = [Matcher::equal("job", self.job()), Matcher::equal("instance", self.instance())];
-        let found = self.stream.select(&own, TimeRange::ALL, Slots::ALL);
-        found.iter().any(|series| OF_AGENTS.iter().any(|prefix| series.metric_name().starts_with(prefix)))
+        let is_of_agent =
+            |series: SeriesRef<'_>| OF_AGENTS.iter().any(|prefix| series.metric_name().starts_with(prefix));
+        self.stream.external().iter().any(|(_, replica)| self.series.get("pod") == Some(replica))
+            || self.all_series(TimeRange::ALL).iter().any(is_of_agent)
     }
 
     /// Returns whether it has a stale marker at a time in ms, because it was removed.

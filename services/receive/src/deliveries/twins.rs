@@ -8,9 +8,10 @@
 //!
 //! The invariant: all this is read from the series in memory, so it does not depend on when this member has started.
 
+use super::counterparts::Counterparts;
 use super::gaps::{by_job, common_gaps, several_scrapes};
 use super::rhythm::{MAX_JOBS, interval_of};
-use super::targets::{Target, by_name, replica_times, streams};
+use super::targets::{Target, replica_times};
 use super::times::{MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
 use farview_model::{Labels, Slots, TimeRange, TimeSet};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,11 +38,13 @@ impl Replicas<'_, '_> {
         self.silent.was_up(end).unwrap_or_else(|| self.running.iter().any(|target| target.was_up(end) == Some(true)))
     }
 
-    /// Returns whether a failure lasts beyond [`Self::due`], and begins by then or after missed scrapes.
+    /// Returns whether a failure lasts beyond [`Self::due`], and begins by then or after missed scrapes. That of the silent
+    /// agent itself does not count.
     fn is_immediate(&self, failure: TimeRange) -> bool {
         let Some(due) = self.due().filter(|due| *due < failure.maxt) else { return false };
         let before = TimeRange::new(self.silent.last() + QUEUE_SPREAD, failure.mint - 1);
-        failure.mint <= due || self.running.iter().all(|target| target.times(before).is_empty())
+        (failure.mint <= due || self.running.iter().all(|target| target.times(before).is_empty()))
+            && !self.silent.is_agent()
     }
 
     /// Returns the first times after the silence at which no replica has reached the target.
@@ -66,7 +69,7 @@ fn divided<'t, 'a>(targets: &'t [Target<'a>], last_scrape: i64) -> Vec<Replicas<
         let silent = silent.into_iter().max_by_key(|target| target.last()).filter(|one| !one.series.has_ended())?;
         (!running.is_empty()).then_some(Replicas { silent, running })
     };
-    by_name(targets).into_values().filter_map(divide).collect()
+    Counterparts::of(targets).targets().filter_map(divide).collect()
 }
 
 /// Returns the last scrape of a silent replica, if that one has reached a target that the others have failed to reach since then. When a
@@ -152,7 +155,7 @@ impl<'t, 'a> Twins<'t, 'a> {
     /// Returns the last scrape of a target that only a silent twin has, if the next one was due before `last_scrape`. Times are in ms.
     pub(super) fn end_of_own_target(&self, slots: Slots, last_scrape: i64) -> Option<i64> {
         let is_running = |target: &&Target<'_>| self.running.contains_key(target.stream.external());
-        let streams = streams(self.targets);
+        let counterparts = Counterparts::of(self.targets);
         let is_missing = |target: &&Target<'_>| {
             let Some(twin) = self.silent.get(target.stream.external()) else { return false };
             let is_due = |interval: i64| (twin.maxt..last_scrape).contains(&(target.last() + interval + QUEUE_SPREAD));
@@ -160,11 +163,11 @@ impl<'t, 'a> Twins<'t, 'a> {
                 // The others may not have found a target that has lived for seconds.
                 && target.last() - target.first() >= MIN_PAUSE
                 && interval_of(target).is_some_and(is_due)
-                && self.running.keys().any(|replica| target.is_absent_from(streams[replica], slots))
+                && self.running.keys().any(|replica| counterparts.lacks(replica, &target.up_labels(), slots))
                 // Each agent may scrape itself under its own address.
                 && !target.is_agent()
         };
-        let unanswered = by_name(self.targets).into_values().filter(|replicas| !replicas.iter().any(is_running));
+        let unanswered = counterparts.targets().filter(|replicas| !replicas.iter().any(is_running));
         unanswered.flatten().find(is_missing).map(Target::last)
     }
 }
