@@ -132,6 +132,7 @@ impl<'a> SourceTagger<'a> {
                 [] => self.part.replica.clone().filter(|_| !self.is_of_several_replicas(one)),
                 names => Some(one.labels.only(|name| names.iter().any(|label| label == name))),
             };
+            let replica = replica.filter(|replica| !self.is_of_thanos_receiver || !hides_senders(replica, &one.chunks));
             for chunk in &mut one.chunks {
                 let named = match (&chunk.source, &replica) {
                     (Some(received), _) => match &last {
@@ -177,6 +178,23 @@ impl<'a> SourceTagger<'a> {
         self.known.push(Arc::clone(&source));
         source
     }
+}
+
+/// Reports whether the replica label of a receiver has overridden that of a pair of senders. Their chunks then overlap and have the same
+/// interval, unlike those of late samples.
+fn hides_senders(replica: &Labels, chunks: &[AggrChunk]) -> bool {
+    let have_one_interval = |a: &AggrChunk, b: &AggrChunk| match a.interval().zip(b.interval()) {
+        Some((a, b)) => (a - b).abs() <= a.min(b) / 2,
+        None => a.num_samples().ok().zip(b.num_samples().ok()).is_some_and(|(a, b)| a.abs_diff(b) <= 1),
+    };
+    let are_of_pair = |[a, b]: &[AggrChunk; 2]| {
+        a.range().overlaps(b.range())
+            && a.mint != b.mint
+            && !a.is_downsampled()
+            && !b.is_downsampled()
+            && have_one_interval(a, b)
+    };
+    replica.len() == 1 && replica.get("replica").is_some() && chunks.array_windows().any(are_of_pair)
 }
 
 /// Gives the raw chunks of a replica one source if they are one sequence of samples, whichever endpoints have sent them.
@@ -375,5 +393,13 @@ mod tests {
         request.sources = true;
         request.without_replica_labels = vec!["receive_replica".to_owned()];
         assert!(matches!(&split_by_replica(&info, &request)[..], [part] if part.may_have_several_replicas(&request)));
+    }
+
+    #[test]
+    fn a_pair_of_senders_counts_once_although_the_label_of_its_receiver_overrides_theirs() {
+        let [a, b] = [0, 4_321].map(|phase| Vec::from_iter((0..30).map(|n| n * 15_000 + phase)));
+        let range = TimeRange::new(0, a[29]);
+        assert_eq!(combined(&[("thanos receiver", "receive-0", &[&a, &b])], range).len(), 30);
+        assert_eq!(combined(&[("thanos receiver", "receive-0", &[&a, &[7, 50_000]])], range).len(), 32);
     }
 }

@@ -13,7 +13,7 @@
 //! label overrides become one series although they are not replicas; [`LabelRewriter::clashes`] reports this.
 
 use crate::{AggrChunk, ChunkSeries, Source};
-use farview_model::{Budget, BudgetExceeded, Labels, LabelsBuilder, Reservation};
+use farview_model::{Budget, BudgetExceeded, Labels, Reservation};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -166,7 +166,7 @@ impl LabelRewriter {
 
     /// Returns a message for each external label that merged series which are not replicas.
     pub fn clashes(&self) -> impl Iterator<Item = String> {
-        self.clashes.iter().map(|name| {
+        self.clashes.iter().filter(|name| !self.source.names_receiver(name)).map(|name| {
             let value = self.merged.get(name).unwrap_or_default();
             format!("series that differ only in the label {name:?} were merged, because the external label {name}={value:?} overrides it")
         })
@@ -175,15 +175,7 @@ impl LabelRewriter {
     /// Returns the source of a series from which own labels were removed.
     fn source_of(&mut self, lost: &Labels) -> Option<Arc<Source>> {
         let source = Some(&self.source).filter(|_| !lost.is_empty())?;
-        let mut replica = LabelsBuilder::new(&source.replica);
-        for (name, value) in lost.iter() {
-            // Prometheus uses the same prefix for scraped labels that conflict with target labels.
-            match self.merged.get(name) {
-                Some(_) => replica.set(&format!("exported_{name}"), value),
-                None => replica.set(name, value),
-            };
-        }
-        let replica = replica.build();
+        let replica = source.replica_with(lost, &self.merged);
         if self.last_source.as_ref().is_none_or(|last| last.replica != replica) {
             self.last_source = Some(Arc::new(Source { replica, ..Source::clone(source) }));
         }
@@ -456,5 +448,25 @@ mod tests {
         let chunks = out.iter().flat_map(|series| &series.chunks);
         let counts = Vec::from_iter(chunks.map(|chunk| chunk.source.as_ref().map(|source| source.replica.len())));
         assert_eq!(counts, [Some(0), Some(1), None]);
+    }
+
+    #[test]
+    fn senders_may_have_the_replica_label_of_their_receiver() {
+        for is_of_receiver in [false, true] {
+            let external = Labels::from_pairs([("replica", "pod-0")]);
+            let rewriter =
+                LabelRewriter::new(&external, &["replica".to_owned()], |_| true, &Budget::root("test", 1 << 20));
+            let mut rewriter = rewriter.unwrap().of_thanos_receiver(is_of_receiver);
+            let mut out = Vec::new();
+            for (sender, time) in [("a", 1), ("b", 2)] {
+                rewriter
+                    .push(series(&Labels::from_pairs([("job", "x"), ("replica", sender)]), time), &mut out)
+                    .unwrap();
+            }
+            rewriter.finish(&mut out);
+            assert_eq!(rewriter.clashes().count(), usize::from(!is_of_receiver));
+            let united = Labels::from_pairs([("receive_replica", "pod-0"), ("replica", "a")]);
+            assert_eq!(out[0].chunks[0].source.as_ref().unwrap().replica == united, is_of_receiver);
+        }
     }
 }

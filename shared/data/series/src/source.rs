@@ -1,6 +1,6 @@
 //! The origin of the samples in a chunk.
 
-use farview_model::Labels;
+use farview_model::{Labels, LabelsBuilder};
 use std::cmp::Ordering;
 
 /// The origin of a chunk. Chunks with equal sources belong to one sequence of scrapes. Chunks with different sources
@@ -22,6 +22,27 @@ impl Source {
     /// Reports whether the chunks of two sources belong to one sequence of scrapes.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.resolution == other.resolution && self.replica == other.replica && self.endpoint == other.endpoint
+    }
+
+    /// Reports whether a replica label tells receivers of Thanos apart. In a series, a label with this name tells their senders apart.
+    pub(crate) fn names_receiver(&self, label: &str) -> bool {
+        self.is_of_thanos_receiver && self.replica.get(label).is_some() && !label.starts_with("receive")
+    }
+
+    /// Returns the replica labels of a series from which the labels `removed` were removed, or overridden by `external` ones.
+    pub fn replica_with(&self, removed: &Labels, external: &Labels) -> Labels {
+        let mut replica = LabelsBuilder::new(&self.replica);
+        for (name, value) in removed.iter() {
+            match external.get(name) {
+                Some(receiver) if self.names_receiver(name) => {
+                    replica.set(&format!("receive_{name}"), receiver).set(name, value)
+                }
+                // Prometheus uses the same prefix for scraped labels that conflict with target labels.
+                Some(_) => replica.set(&format!("exported_{name}"), value),
+                None => replica.set(name, value),
+            };
+        }
+        replica.build()
     }
 
     /// Reports whether a replica label is that of a receiver. The charts of Thanos give it the name of the pod as its value.

@@ -27,20 +27,21 @@ pub(super) async fn read(
     let mut order: Vec<usize> = all.all().collect();
     order.sort_by_cached_key(labels);
     let sorted = List::of(order.into_iter().map(|at| (all.sets.labels(at), all.chunks(at..at + 1))));
+    let is_replica = |name: &str| without.iter().any(|label| label == name);
+    let of_block = Source {
+        replica: block.external.labels().only(is_replica),
+        resolution: block.resolution,
+        endpoint: request.source_name(block),
+        is_of_thanos_receiver: block.is_of_thanos_receiver,
+    };
     for part in parts(block, request, sorted) {
         let mut batch = fetch(block, request, part).await?;
         let mut series = batch.series.into_series();
         for one in &mut series {
-            let replica = block.external.merge(&one.labels).only(|name| without.iter().any(|label| label == name));
+            let replica = of_block.replica_with(&one.labels.only(is_replica), block.external.labels());
             // Samples of several replicas have no single source.
-            let source = (!replica.is_empty() || !block.has_merged_replicas()).then(|| {
-                Arc::new(Source {
-                    replica,
-                    resolution: block.resolution,
-                    endpoint: request.source_name(block),
-                    is_of_thanos_receiver: block.is_of_thanos_receiver,
-                })
-            });
+            let has_source = !replica.is_empty() || !block.has_merged_replicas();
+            let source = has_source.then(|| Arc::new(Source { replica, ..of_block.clone() }));
             one.chunks.iter_mut().for_each(|chunk| chunk.source.clone_from(&source));
             one.labels = in_answer(block, request, &one.labels);
         }
