@@ -241,7 +241,7 @@ impl Catalog {
         let check = |number: u64| async move {
             let folder = log_folder(number);
             // Another member may have added both in the meantime.
-            if self.storage.get(&key(&folder, 1)).await?.is_none() || self.read(number).await?.is_some() {
+            if self.storage.list(&folder).await?.is_empty() || self.read(number).await?.is_some() {
                 return Ok(());
             }
             let reason = format!("it was deleted; restore it, or remove {folder} to give up the samples of that log");
