@@ -341,6 +341,9 @@ pub struct FarviewShards {
     /// Set by rulers: the metrics that their rules read.
     #[prost(message, repeated, tag = "27")]
     pub rule_inputs: ::prost::alloc::vec::Vec<FarviewRuleInput>,
+    /// Set by rulers: the longest query_offset of their groups, in ms.
+    #[prost(int64, tag = "28")]
+    pub rule_max_offset: i64,
 }
 /// Generated client implementations.
 pub mod info_client {

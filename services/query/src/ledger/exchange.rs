@@ -198,6 +198,11 @@ impl Ledger {
         self.declarations.iter().find(|known| known.address == address).map(|known| known.at)
     }
 
+    /// Returns the ID of the last declaration about an address. That is its time in the service that has got it, in Unix ms.
+    pub(super) fn declaration_id(&self, address: &str) -> Option<i64> {
+        self.declarations.iter().find(|known| known.address == address).map(|known| known.id)
+    }
+
     /// Keeps the latest declaration about each address.
     fn declare(&mut self, address: &str, id: i64, at: SystemTime) {
         if !self.declarations.iter().any(|known| known.address == address && known.id >= id) {

@@ -81,14 +81,16 @@ impl Ledger {
 
     /// Describes the data that have returned, as late backlogs.
     pub(crate) fn returned_endpoints(&self) -> impl Iterator<Item = SenderInfo> {
-        self.abandoned.iter().filter_map(|one| {
+        // With an offset, rules have lacked an endpoint for times before its loss too.
+        let offset = self.records().flat_map(|record| &record.rules).map(|rules| rules.max_offset).max().unwrap_or(0);
+        self.abandoned.iter().filter_map(move |one| {
             let returned = one.returned.filter(|returned| *returned > one.since)?;
             let labels = without(&Labels::from_pairs(&one.labels), &self.replica_labels);
-            let name = match one.component == SenderInfo::COMPONENT {
-                true => one.address.clone(),
-                false => format!("{}@{:08x}", one.address, labels.hash64() as u32),
+            let (name, since) = match one.component == SenderInfo::COMPONENT {
+                true => (one.address.clone(), one.since),
+                false => (format!("{}@{:08x}", one.address, labels.hash64() as u32), one.since.saturating_sub(offset)),
             };
-            let late_backlogs = vec![TimeRange::new(one.since, returned)];
+            let late_backlogs = vec![TimeRange::new(since, returned)];
             Some(SenderInfo { name, labels, late_backlogs, ..SenderInfo::default() })
         })
     }

@@ -208,9 +208,10 @@ impl Ledger {
             let before = sender.progress();
             sender.update(announced.get(name.as_str()).map_or(&[], Vec::as_slice), now);
             for one in self.abandoned.iter_mut().filter(|one| one.address == *name) {
-                // Rules wait for it again when it has delivered the time of the declaration.
+                // Receivers can differ by a scrape in what they take for its progress.
+                let has_delivered = sender.progress() > Some(one.since.saturating_add(sender.interval));
                 let is_catching_up = before.is_some_and(|time| time <= one.declaration) && sender.progress() > before;
-                if sender.progress() > Some(one.since) && (one.returned.is_none() || is_catching_up) {
+                if has_delivered && (one.returned.is_none() || is_catching_up) {
                     one.returned = Some(now);
                 }
             }
@@ -240,7 +241,17 @@ impl Ledger {
 
     /// Reports whether a sender was declared gone after it had delivered up to a time, in ms.
     fn is_gone(&self, name: &str, arrived: i64) -> bool {
-        self.declared_gone(name).is_some_and(|time| unix_millis(time) >= arrived)
+        self.gone_at(name) >= Some(arrived)
+    }
+
+    /// Returns the time at which a sender was declared gone, in ms, unless it has delivered more since then.
+    fn gone_at(&self, name: &str) -> Option<i64> {
+        let declared = self.declaration_id(name);
+        let is_current = |one: &&Abandoned| declared <= Some(one.declaration);
+        match self.abandoned.iter().find(|one| one.address == name).filter(is_current) {
+            Some(one) => one.returned.is_none().then_some(one.declaration),
+            None => declared,
+        }
     }
 
     /// Adopts the senders of a sibling that this service has not seen, because they had been silent for hours when it started.
@@ -278,8 +289,7 @@ impl Ledger {
         outstanding: impl Fn(&Sender, Option<i64>) -> Option<Outstanding>,
     ) -> Vec<Missing> {
         let missing = |(name, sender): (&String, &Sender)| {
-            let Outstanding { arrived, until, problem } =
-                outstanding(sender, self.declared_gone(name).map(unix_millis))?;
+            let Outstanding { arrived, until, problem } = outstanding(sender, self.gone_at(name))?;
             // These are the results of a ruler. Rules that select all metrics would wait for each other.
             if sender.labels.get(METRIC_NAME).is_some() && criteria.matches_metric(UNUSED_METRIC) {
                 return None;
@@ -437,7 +447,7 @@ mod tests {
         ledger.forget("west", at(111)).unwrap();
         assert!(!is_missing(&mut ledger, 115, Some([Some(100), None])) && !has_info(&ledger, 105));
         for (minute, last) in [(120, 105), (121, 121), (122, 122)] {
-            assert!(!is_missing(&mut ledger, minute, Some([Some(last), None])));
+            assert_eq!(is_missing(&mut ledger, minute, Some([Some(last), None])), last < minute);
         }
         let stored = ledger.unstored_backlogs("r:1");
         let mut restarted = self::ledger(130);
@@ -457,6 +467,7 @@ mod tests {
         restarted.add_abandoned(first.unstored_abandoned("r:1"), at(115));
         for (minute, last) in [(115, 100), (120, 120), (121, 121)] {
             announce(&mut restarted, minute, vec![west(last)]);
+            assert_eq!(restarted.late_senders(&EndpointCriteria::ALL, at(minute)), []);
         }
         let times = Vec::from_iter(restarted.returned_endpoints().flat_map(|info| info.late_backlogs));
         assert_eq!(times, [TimeRange::new(100 * MINUTE, 120 * MINUTE)]);

@@ -1268,7 +1268,8 @@ fn a_query_service_that_was_declared_gone_can_return_before_its_sidecar() {
 #[test]
 fn a_ruler_keeps_a_declaration_while_all_query_services_restart() {
     let ruler = |abandoned| {
-        let shards = Some(farview_storeapi::ShardsInfo::default());
+        let rules = Some(RuleSet { max_offset: MINUTE, ..RuleSet::default() });
+        let shards = Some(farview_storeapi::ShardsInfo { rules, ..Default::default() });
         up("r:1", EndpointInfo { component: "rule".to_owned(), shards, abandoned, ..EndpointInfo::default() })
     };
     let mut first = Service::new();
@@ -1280,5 +1281,5 @@ fn a_ruler_keeps_a_declaration_while_all_query_services_restart() {
     let mut second = Service::start(first.names.clone(), first.now);
     second.wait(HOUR).set("sidecars", [sidecar_from("c:1", "west/a", START - DAY), sidecar("b:1", "east/a")]);
     let times = Vec::from_iter(second.ledger.returned_endpoints().flat_map(|info| info.late_backlogs));
-    assert_eq!(times, [TimeRange::new(START, START + 2 * HOUR)]);
+    assert_eq!(times, [TimeRange::new(START - MINUTE, START + 2 * HOUR)]);
 }

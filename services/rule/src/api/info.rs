@@ -84,6 +84,7 @@ impl Info for RulerInfo {
             started: self.shared.history.earlier.started,
             member_labels: self.shared.history.earlier.of_members.lock().clone(),
             inputs: book.inputs.clone(),
+            max_offset: book.max_offset(),
         });
         let data_version = JournalTimeline::version(shards.slots);
         let mut info = EndpointInfo {

@@ -183,6 +183,8 @@ pub struct RuleSet {
     pub member_labels: Vec<Labels>,
     /// The metrics that the rules read.
     pub inputs: RuleInputs,
+    /// The longest `query_offset` of the groups, in ms.
+    pub max_offset: i64,
 }
 
 /// For each metric that rules write and each one that they read for it, the time by which they reach into its past, in ms. The second name
@@ -395,6 +397,7 @@ impl EndpointInfo {
                         names: shards.rule_names.into_iter().collect(),
                         expressions: shards.rule_expressions,
                         started: shards.rule_started,
+                        max_offset: shards.rule_max_offset,
                         member_labels: shards.rule_member_labels.iter().map(labels_from_proto).collect(),
                         inputs: shards
                             .rule_inputs
@@ -489,6 +492,7 @@ impl EndpointInfo {
                     common_labels: shards.common_labels.as_ref().map(labels_to_proto),
                     rule_labels: shards.rules.as_ref().map(|rules| labels_to_proto(&rules.labels)),
                     rule_expressions: shards.rules.as_ref().map_or(0, |rules| rules.expressions),
+                    rule_max_offset: shards.rules.as_ref().map_or(0, |rules| rules.max_offset),
                     rule_started: shards.rules.as_ref().map_or(0, |rules| rules.started),
                     rule_member_labels: shards
                         .rules
