@@ -36,7 +36,7 @@ use silences::Silence;
 use std::collections::{BTreeMap, BTreeSet};
 use targets::{Key, ScrapeSeries, Target, Targets};
 use times::{DROPPED_AFTER, MIN_PAUSE};
-use twins::Twins;
+use twins::{AwaitedTwin, Twins};
 
 /// A sender has caught up if its samples are at most this much older than they were before the refusal, in ms.
 const CAUGHT_UP_WITHIN: i64 = 5_000;
@@ -106,6 +106,8 @@ pub(crate) struct Deliveries {
     outages: Mutex<(BTreeMap<Key, Outage>, i64)>,
     /// The senders that have had a brief delay lately, each with its end in ms. A search at each of their delays would cost too much.
     delayed: Mutex<BTreeMap<Key, i64>>,
+    /// By the names of their senders.
+    awaited_twins: Mutex<BTreeMap<String, AwaitedTwin>>,
     pub(crate) late: LateBacklogs,
     clocks: Mutex<FastClocks>,
     /// The result of the last round, and the slots that it has read.
@@ -202,9 +204,14 @@ impl Deliveries {
         let senders = targets.iter().take(MAX_SENDERS).map(|(key, all)| (key.clone(), named(key, describe(key, all))));
         let mut senders = BTreeMap::from_iter(senders);
         self.follow_outages(&targets, &mut senders, slots, now);
+        let mut awaited = std::mem::take(&mut *self.awaited_twins.lock());
         for (key, info) in &mut senders {
             self.late.update(&info.name, &targets[key], slots, now);
-            self.follow_twin(info, &targets[key], slots, now);
+            let twin = match Twins::of(&targets[key]) {
+                Some(twins) => self.follow_silent_twin(info, &twins, slots, now),
+                None => awaited.remove(&info.name).and_then(|twin| self.follow_backlog(info, twin, &targets[key], now)),
+            };
+            self.awaited_twins.lock().extend(twin.map(|twin| (info.name.clone(), twin)));
         }
         let mut backlogs = self.backlogs.lock();
         backlogs.retain(|_, backlog| backlog.update(head, now));
@@ -223,12 +230,17 @@ impl Deliveries {
         *self.announced.lock() = (senders.into_values().chain(results).collect(), slots);
     }
 
-    /// Announces the scrapes that only a silent twin of a sender may have, and watches for their arrival.
-    fn follow_twin(&self, info: &mut SenderInfo, targets: &[Target<'_>], slots: Slots, now: i64) {
-        let Some(twins) = Twins::of(targets) else { return };
+    /// Announces the scrapes that only a silent twin of a sender may have, and watches for their arrival. Returns the twin if rules wait for it.
+    fn follow_silent_twin(
+        &self,
+        info: &mut SenderInfo,
+        twins: &Twins<'_, '_>,
+        slots: Slots,
+        now: i64,
+    ) -> Option<AwaitedTwin> {
         info.awaited_gaps = twins.awaited().iter().collect();
         info.unanswered_since = Some(twins.since);
-        let Some(last_scrape) = info.last_scrape.filter(|_| info.is_steady) else { return };
+        let last_scrape = info.last_scrape.filter(|_| info.is_steady)?;
         if let Some(end) = twins.end_of_own_target(slots, last_scrape) {
             info.backlog_after = Some(end.min(info.backlog_after.unwrap_or(i64::MAX)));
             info.is_backlog_new = false;
@@ -238,6 +250,26 @@ impl Deliveries {
         for silence in silences.filter(|silence| info.backlog_after.is_none() || silence.is_long()) {
             self.late.watch_silence(info, silence, now);
         }
+        let (replica, times) = twins.silent.iter().max_by_key(|(_, times)| times.maxt)?;
+        (info.backlog_after.is_some() && !info.is_backlog_new).then(|| AwaitedTwin::new(replica, times.maxt))
+    }
+
+    /// Announces the backlog of a twin that has returned. Returns the twin while rules wait for it.
+    fn follow_backlog(
+        &self,
+        info: &mut SenderInfo,
+        mut twin: AwaitedTwin,
+        targets: &[Target<'_>],
+        now: i64,
+    ) -> Option<AwaitedTwin> {
+        let (times, is_arriving) = twin.backlog(targets, now)?;
+        if !is_arriving {
+            self.late.watch_silence(info, Silence::new(&twin.replica, times.mint, times.maxt)?, now);
+            return None;
+        }
+        info.backlog_after = Some(times.mint.min(info.backlog_after.unwrap_or(i64::MAX)));
+        info.is_backlog_new = false;
+        Some(twin)
     }
 
     /// Lets a sender count for all tenants if these are split. The other series of a target need not have the tenant of its `up`. Only the

@@ -18,6 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The end of a silence advances in steps of this time, because each change is stored. In ms.
 const STEP: i64 = 30_000;
+/// Maximum number of targets of a job whose metrics are compared. They all have the same relabelling.
+const MAX_COMPARED: usize = 8;
 
 /// Times in which rules have gone on without a replica, in ms.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -76,7 +78,7 @@ impl Silence {
             |stream: &&Stream| !stream.versions(TimeRange::new(times.mint - MIN_PAUSE, i64::MAX)).is_empty();
         let running = counterparts.streams().filter(is_running).map(Stream::external);
         let running = Vec::from_iter(running.filter(|other| **other != replica));
-        let mut jobs = BTreeSet::new();
+        let mut jobs: BTreeMap<&str, usize> = BTreeMap::new();
         let mut found = Vec::new();
         for replicas in counterparts.targets() {
             let Some(own) = replicas.iter().copied().find(is_own).filter(|own| own.last() >= times.mint) else {
@@ -89,8 +91,9 @@ impl Silence {
                     || counterparts.lacks(other, &own.up_labels(), slots)
             };
             found.extend(self.first_of_target(own, &others, times).filter(|_| running.iter().all(is_known)));
-            // Relabelling applies to all targets of a job.
-            if !others.is_empty() && jobs.insert(own.job()) {
+            let count = jobs.entry(own.job()).or_default();
+            if !others.is_empty() && *count < MAX_COMPARED {
+                *count += 1;
                 let is_lacking = |series: &Labels| running.iter().all(|other| counterparts.lacks(other, series, slots));
                 found.extend(self.first_of_own_metric(own, &others, is_lacking));
             }

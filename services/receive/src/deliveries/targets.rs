@@ -43,6 +43,7 @@ pub(super) struct Target<'a> {
     pub(super) has_silent_replica: bool,
     /// Its series `up`, if this member has that one.
     up: Option<SeriesRef<'a>>,
+    id: SeriesId,
     last: i64,
 }
 
@@ -119,6 +120,11 @@ impl<'a> Target<'a> {
         scrapes.map(|(time, value)| (time, self.up.map(|_| value > 0.0))).collect()
     }
 
+    /// Returns an ID that is the same in each round.
+    pub(super) fn id(&self) -> SeriesId {
+        self.id
+    }
+
     /// Returns the labels of its series `up`.
     pub(super) fn up_labels(&self) -> Labels {
         self.series.labels().with(&Labels::from_pairs([(METRIC_NAME, "up")]))
@@ -182,6 +188,7 @@ impl<'a> ScrapeSeries<'a> {
             is_probe: probing_jobs.contains(&newest.get("job")),
             has_silent_replica: false,
             up: Some(first).filter(|first| first.metric_name() == "up"),
+            id: first.id(),
             last: last_until(self.stream, newest, now),
         })
     }

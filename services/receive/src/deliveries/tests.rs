@@ -851,3 +851,24 @@ fn the_backlog_of_a_twin_is_late_if_the_other_agent_drops_one_of_its_metrics() {
     announced(&deliveries, &head, 50 * MINUTE);
     assert_eq!(late_minutes(&deliveries), [[30, 50]]);
 }
+
+#[test]
+fn an_awaited_twin_may_send_its_new_scrapes_before_its_backlog() {
+    for pause in [0, 1] {
+        let head = silent_twin();
+        let deliveries = deliveries();
+        let deliver = |scrapes: std::ops::RangeInclusive<i64>, minute: i64| {
+            let own =
+                Labels::from_pairs([(METRIC_NAME, "up"), ("cluster", "west"), ("instance", "own"), ("job", "node")]);
+            add_labels(&head, "a", &own, minutes(scrapes.clone()), 1.0);
+            add_series(&head, ["a", "west", "up", "node"], minutes(scrapes), 1.0);
+            add_series(&head, ["b", "west", "up", "node"], [minute * MINUTE], 1.0);
+            announced(&deliveries, &head, minute * MINUTE).unwrap().backlog_after.map(|time| time / MINUTE)
+        };
+        assert_eq!([deliver(0..=30, 50), deliver(50..=50, 50), deliver(31..=40, 50)], [30, 30, 40].map(Some));
+        let now = 50 + pause;
+        assert_eq!(deliver(now..=now, now), (pause == 0).then_some(40));
+        assert_eq!(deliver(41..=now, now), None);
+        assert_eq!(late_minutes(&deliveries).len() as i64, pause);
+    }
+}

@@ -6,13 +6,14 @@
 //!
 //! For example, `a` is silent from 12:00 on, and `b` restarts from 12:10 to 12:12. Rules wait for these two minutes until `a` returns.
 //!
-//! The invariant: all this is read from the series in memory, so it does not depend on when this member has started.
+//! The invariant: a silence is read from the series in memory, so it does not depend on when this member has started.
 
 use super::counterparts::Counterparts;
 use super::gaps::{by_job, common_gaps, several_scrapes};
 use super::rhythm::{MAX_JOBS, interval_of};
 use super::targets::{Target, replica_times};
-use super::times::{MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
+use super::times::{BACKLOG_WITHIN, MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
+use farview_head::record::SeriesId;
 use farview_model::{Labels, Slots, TimeRange, TimeSet};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -169,5 +170,40 @@ impl<'t, 'a> Twins<'t, 'a> {
         };
         let unanswered = counterparts.targets().filter(|replicas| !replicas.iter().any(is_running));
         unanswered.flatten().find(is_missing).map(Target::last)
+    }
+}
+
+/// A twin for which rules have waited. When it returns, it may send its new scrapes before its backlog.
+pub(super) struct AwaitedTwin {
+    pub(super) replica: Labels,
+    /// Its last scrape before the silence, in ms.
+    since: i64,
+    /// The series of one of its targets that has resumed, and the gaps of that.
+    series: Option<SeriesId>,
+    gaps: Vec<TimeRange>,
+    /// The last time at which the gaps have changed, in ms.
+    changed: i64,
+}
+
+impl AwaitedTwin {
+    pub(super) fn new(replica: &Labels, since: i64) -> Self {
+        Self { replica: replica.clone(), since, series: None, gaps: Vec::new(), changed: 0 }
+    }
+
+    /// Returns the times of the silence that it has not delivered, and whether they may still be arriving at `now`, in ms.
+    pub(super) fn backlog(&mut self, targets: &[Target<'_>], now: i64) -> Option<(TimeRange, bool)> {
+        let own = targets.iter().filter(|target| *target.stream.external() == self.replica);
+        let own = own.filter(|target| self.series.is_none_or(|id| id == target.id()));
+        let resumed = own.filter(|target| target.first() <= self.since).max_by_key(|target| target.last())?;
+        self.series = Some(resumed.id());
+        let mut gaps = common_gaps(&[resumed], self.since - MAX_INTERVAL);
+        // Later gaps must not prolong the wait.
+        let end = self.gaps.last().map_or(i64::MAX, |gap| gap.maxt);
+        gaps.retain(|gap| gap.maxt > self.since && gap.mint < end);
+        if gaps != self.gaps {
+            self.gaps = gaps;
+            self.changed = now;
+        }
+        Some((self.gaps.iter().copied().reduce(TimeRange::union)?, now - self.changed < BACKLOG_WITHIN))
     }
 }
