@@ -97,11 +97,21 @@ pub(crate) struct SourceTagger<'a> {
     known: Vec<Arc<Source>>,
     /// The last series, and the end of its raw chunks in ms. It is set only if overlapping chunks are different replicas.
     previous: Option<(Labels, i64)>,
+    /// The last series for which [`Self::hides_senders`] has compared chunks.
+    compared: Option<ChunkSeries>,
 }
 
 impl<'a> SourceTagger<'a> {
     pub(crate) fn new(endpoint: &'a str, part: &'a Subrequest, remaining_labels: &'a [String]) -> Self {
-        Self { endpoint, part, remaining_labels, is_of_thanos_receiver: false, known: Vec::new(), previous: None }
+        Self {
+            endpoint,
+            part,
+            remaining_labels,
+            is_of_thanos_receiver: false,
+            known: Vec::new(),
+            previous: None,
+            compared: None,
+        }
     }
 
     /// Leaves the origin of overlapping chunks unknown, so that their scrape times tell the replicas apart. As one source, all would count.
@@ -124,6 +134,18 @@ impl<'a> SourceTagger<'a> {
         overlaps
     }
 
+    /// Reports whether the replica label of a receiver has overridden that of a pair of senders. A store of Thanos sends both as one series,
+    /// and a receiver as two with equal labels.
+    fn hides_senders(&mut self, replica: &Labels, series: &ChunkSeries) -> bool {
+        if !self.is_of_thanos_receiver || replica.len() != 1 || replica.get("replica").is_none() {
+            return false;
+        }
+        let previous = self.compared.replace(series.clone()).filter(|previous| previous.labels == series.labels);
+        let mut earlier = previous.iter().flat_map(|previous| &previous.chunks);
+        series.chunks.array_windows().any(|[a, b]| are_of_pair(a, b))
+            || earlier.any(|a| series.chunks.iter().any(|b| are_of_pair(a, b)))
+    }
+
     pub(crate) fn tag(&mut self, series: &mut [ChunkSeries]) {
         // The last source that was received, and the source that replaced it.
         let mut last: Option<(Arc<Source>, Arc<Source>)> = None;
@@ -132,7 +154,7 @@ impl<'a> SourceTagger<'a> {
                 [] => self.part.replica.clone().filter(|_| !self.is_of_several_replicas(one)),
                 names => Some(one.labels.only(|name| names.iter().any(|label| label == name))),
             };
-            let replica = replica.filter(|replica| !self.is_of_thanos_receiver || !hides_senders(replica, &one.chunks));
+            let replica = replica.filter(|replica| !self.hides_senders(replica, one));
             for chunk in &mut one.chunks {
                 let named = match (&chunk.source, &replica) {
                     (Some(received), _) => match &last {
@@ -180,21 +202,17 @@ impl<'a> SourceTagger<'a> {
     }
 }
 
-/// Reports whether the replica label of a receiver has overridden that of a pair of senders. Their chunks then overlap and have the same
-/// interval, unlike those of late samples.
-fn hides_senders(replica: &Labels, chunks: &[AggrChunk]) -> bool {
-    let have_one_interval = |a: &AggrChunk, b: &AggrChunk| match a.interval().zip(b.interval()) {
+/// Reports whether two raw chunks overlap and have about the same interval. Those of a pair do, unlike those of late samples.
+fn are_of_pair(a: &AggrChunk, b: &AggrChunk) -> bool {
+    let have_one_interval = || match a.interval().zip(b.interval()) {
         Some((a, b)) => (a - b).abs() <= a.min(b) / 2,
         None => a.num_samples().ok().zip(b.num_samples().ok()).is_some_and(|(a, b)| a.abs_diff(b) <= 1),
     };
-    let are_of_pair = |[a, b]: &[AggrChunk; 2]| {
-        a.range().overlaps(b.range())
-            && a.mint != b.mint
-            && !a.is_downsampled()
-            && !b.is_downsampled()
-            && have_one_interval(a, b)
-    };
-    replica.len() == 1 && replica.get("replica").is_some() && chunks.array_windows().any(are_of_pair)
+    a.range().overlaps(b.range())
+        && a.mint != b.mint
+        && !a.is_downsampled()
+        && !b.is_downsampled()
+        && have_one_interval()
 }
 
 /// Gives the raw chunks of a replica one source if they are one sequence of samples, whichever endpoints have sent them.
@@ -401,5 +419,15 @@ mod tests {
         let range = TimeRange::new(0, a[29]);
         assert_eq!(combined(&[("thanos receiver", "receive-0", &[&a, &b])], range).len(), 30);
         assert_eq!(combined(&[("thanos receiver", "receive-0", &[&a, &[7, 50_000]])], range).len(), 32);
+
+        let part = Subrequest { matchers: Vec::new(), replica: Some(Labels::from_pairs([("replica", "receive-0")])) };
+        let mut tagger = SourceTagger { is_of_thanos_receiver: true, ..SourceTagger::new("1", &part, &[]) };
+        let has_source = |timestamps| {
+            let chunks = AggrChunk::pack(&Samples { timestamps, values: vec![1.0; 30], ..Samples::default() }).unwrap();
+            let mut frame = [ChunkSeries { labels: Labels::empty(), chunks: chunks.into_iter().collect() }];
+            tagger.tag(&mut frame);
+            frame[0].chunks[0].source.is_some()
+        };
+        assert_eq!([a, b].map(has_source), [true, false]);
     }
 }
