@@ -79,12 +79,21 @@ impl Ledger {
         }
     }
 
+    /// Returns the end of the blocks of an abandoned sidecar, if some are later than its loss. They may be from a rescued volume.
+    fn uploaded_until(&self, one: &Abandoned) -> Option<i64> {
+        let labels = (Role::of(&one.component) == Role::Sidecar).then(|| Labels::from_pairs(&one.labels))?;
+        let held = self.records().filter(|record| record.is_store()).filter_map(|record| record.data.get(&labels));
+        let end = held.filter(|times| !is_open(**times)).map(|times| times.maxt).max();
+        end.filter(|end| end.saturating_sub(one.since) > NOTICE_TIME.as_millis() as i64)
+    }
+
     /// Describes the data that have returned, as late backlogs.
     pub(crate) fn returned_endpoints(&self) -> impl Iterator<Item = SenderInfo> {
         // With an offset, rules have lacked an endpoint for times before its loss too.
         let offset = self.records().flat_map(|record| &record.rules).map(|rules| rules.max_offset).max().unwrap_or(0);
         self.abandoned.iter().filter_map(move |one| {
-            let returned = one.returned.filter(|returned| *returned > one.since)?;
+            let returned =
+                one.returned.or_else(|| self.uploaded_until(one)).filter(|returned| *returned > one.since)?;
             let labels = without(&Labels::from_pairs(&one.labels), &self.replica_labels);
             let (name, since) = match one.component == SenderInfo::COMPONENT {
                 true => (one.address.clone(), one.since),

@@ -1283,3 +1283,15 @@ fn a_ruler_keeps_a_declaration_while_all_query_services_restart() {
     let times = Vec::from_iter(second.ledger.returned_endpoints().flat_map(|info| info.late_backlogs));
     assert_eq!(times, [TimeRange::new(START - MINUTE, START + 2 * HOUR)]);
 }
+
+#[test]
+fn the_data_of_a_sidecar_that_was_declared_gone_can_return_through_the_bucket() {
+    let mut service = Service::new();
+    service.set("sidecars", [sidecar("a:1", "west/a"), sidecar("b:1", "east/a")]);
+    service.set("sidecars", [sidecar("b:1", "east/a")]).wait(2 * HOUR);
+    service.ledger.forget("a:1", service.now).unwrap();
+    for (end, expected) in [(START, None), (START + HOUR, Some(TimeRange::new(START, START + HOUR)))] {
+        service.set("stores", [up("s:1", info("store", &["west/a"], START - DAY, end))]);
+        assert_eq!(service.ledger.returned_endpoints().next().map(|info| info.late_backlogs[0]), expected);
+    }
+}
