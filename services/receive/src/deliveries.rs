@@ -211,6 +211,11 @@ impl Deliveries {
                 Some(twins) => self.follow_silent_twin(info, &twins, slots, now),
                 None => awaited.remove(&info.name).and_then(|twin| self.follow_backlog(info, twin, &targets[key], now)),
             };
+            if let Some(newest) = info.last_scrape.filter(|_| info.is_steady && info.backlog_after.is_none()) {
+                for silence in twins::first_minutes_of_silences(&targets[key], newest) {
+                    self.late.watch_silence(info, silence, now);
+                }
+            }
             self.awaited_twins.lock().extend(twin.map(|twin| (info.name.clone(), twin)));
         }
         let mut backlogs = self.backlogs.lock();

@@ -1,34 +1,44 @@
 //! Matches the targets and series of the agents of a pair.
 //!
 //! Targets are the same if they differ only in the labels of their agents. One of these is the external label of the stream. An agent can
-//! have others, such as `zone`, which it adds to all its series. A member has only some slots, so it may not see the counterpart of a series.
+//! have others, such as `zone`, which it adds to the series that lack them. Targets with a unique job and instance show these.
+//! A member has only some slots, so it may not see the counterpart of a series.
 
 use super::targets::Target;
 use farview_head::Stream;
 use farview_head::record::{self, RecordWriter};
 use farview_model::{Labels, METRIC_NAME, Slots};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The replicas of a sender.
 pub(super) struct Counterparts<'t, 'a> {
     targets: &'t [Target<'a>],
-    /// For the external labels of each replica, its stream and the labels of all its targets in which the replicas differ.
+    /// For the external labels of each replica, its stream and its values of the other labels in which the replicas differ.
     replicas: BTreeMap<&'a Labels, (&'a Stream, Labels)>,
 }
 
 impl<'t, 'a> Counterparts<'t, 'a> {
     pub(super) fn of(targets: &'t [Target<'a>]) -> Self {
         let mut replicas = BTreeMap::new();
+        let mut namesakes: BTreeMap<_, Vec<&Target<'_>>> = BTreeMap::new();
         for target in targets {
-            let first = || target.series.labels().without(|name| [METRIC_NAME, "job", "instance"].contains(&name));
-            let (_, own) = replicas.entry(target.stream.external()).or_insert_with(|| (target.stream, first()));
-            *own = own.without_pairs(|name, value| target.series.get(name) != Some(value));
+            replicas.entry(target.stream.external()).or_insert_with(|| (target.stream, Labels::empty()));
+            namesakes.entry([target.job(), target.instance()]).or_default().push(target);
         }
-        let on_all_targets = Vec::from_iter(replicas.values().map(|(_, own)| own.clone()));
-        let is_common =
-            |name: &str, value: &str| on_all_targets.iter().all(|other| other.get(name).is_none_or(|its| its == value));
-        for (_, own) in replicas.values_mut() {
-            *own = own.without_pairs(is_common);
+        let is_unique = |all: &&Vec<&Target<'_>>| {
+            all.len() == BTreeSet::from_iter(all.iter().map(|one| one.stream.external())).len()
+        };
+        for all in namesakes.values().filter(is_unique) {
+            for target in all {
+                // A new pod can get the address of one that has ended.
+                let others =
+                    || all.iter().filter(|other| other.first() <= target.last() && target.first() <= other.last());
+                let differs = |(name, value): &(&str, &str)| {
+                    *name != METRIC_NAME && others().any(|other| other.series.get(name) != Some(value))
+                };
+                let found = Labels::from_pairs(target.series.pairs().filter(differs));
+                replicas.entry(target.stream.external()).and_modify(|(_, own)| *own = found.with(own));
+            }
         }
         Self { targets, replicas }
     }
@@ -55,10 +65,11 @@ impl<'t, 'a> Counterparts<'t, 'a> {
     /// Returns whether `slots` show that a replica has no counterpart of the series with these labels.
     pub(super) fn lacks(&self, replica: &Labels, series: &Labels, slots: Slots) -> bool {
         let Some((stream, own)) = self.replicas.get(replica) else { return false };
-        let is_known = series.iter().all(|(name, _)| !self.is_of_agent(name) || own.get(name).is_some());
-        let key = record::key(&series.with(own));
-        is_known
-            && slots.contains(RecordWriter::new(replica).slot(&key))
-            && stream.last_sample(&record::id(&key)).is_none()
+        let is_absent = |labels: &Labels| {
+            let key = record::key(labels);
+            slots.contains(RecordWriter::new(replica).slot(&key)) && stream.last_sample(&record::id(&key)).is_none()
+        };
+        // The series may have its own value for a label of its agent.
+        is_absent(series) && is_absent(&series.without(|name| self.is_of_agent(name)).with(own))
     }
 }

@@ -29,7 +29,7 @@ const WATCHED_FOR: i64 = 7 * 24 * 3_600_000;
 const REPORTED_FOR: i64 = 3 * 3_600_000;
 /// Maximum number of senders with watched gaps.
 const MAX_SENDERS: usize = 1_000;
-/// Number of entries from which those of query services are ignored.
+/// Number of entries from which new silences and the entries of query services are ignored.
 const MAX_ENTRIES: usize = 10_000;
 /// Maximum number of gaps, of silences and of late backlogs, of a sender.
 const MAX_TIMES: usize = 64;
@@ -178,6 +178,7 @@ impl LateBacklogs {
         let mut silences = known.clone();
         silences.push(silence);
         Silence::join(&mut silences);
+        silences.truncate(MAX_TIMES);
         if silences != known {
             self.start_watching(sender, Sender { silences, ..Sender::default() }, now);
         }
@@ -187,12 +188,15 @@ impl LateBacklogs {
         let labels = sender.labels.to_map();
         let other_labels = sender.other_labels.iter().map(Labels::to_map).collect();
         let mut state = self.0.lock();
-        let others = state.senders.iter().filter(|(name, other)| **name != sender.name && other.is_watched());
-        if others.count() >= MAX_SENDERS {
+        let others = state.senders.iter().filter(|(name, other)| **name != sender.name && !other.gaps.is_empty());
+        if !times.gaps.is_empty() && others.count() >= MAX_SENDERS {
             tracing::warn!(
                 sender = sender.name,
                 "over {MAX_SENDERS} senders have gaps, so a late backlog is not noticed"
             );
+            return;
+        }
+        if state.senders.len() >= MAX_ENTRIES && !state.senders.contains_key(&sender.name) && times.gaps.is_empty() {
             return;
         }
         let new = Sender { labels, other_labels, ..times };

@@ -872,3 +872,36 @@ fn an_awaited_twin_may_send_its_new_scrapes_before_its_backlog() {
         assert_eq!(late_minutes(&deliveries).len() as i64, pause);
     }
 }
+
+#[test]
+fn a_target_may_have_its_own_value_for_a_label_of_the_agents() {
+    let head = Head::new(0);
+    for (replica, last) in [("a", 30), ("b", 50)] {
+        for (job, zone) in [("node", replica), ("database", "c")] {
+            let labels = Labels::from_pairs([(METRIC_NAME, "up"), ("job", job), ("zone", zone)]);
+            add_labels(&head, replica, &labels, minutes(0..=last), 1.0);
+        }
+    }
+    let info = first_sender(&head, 50);
+    assert_eq!((info.backlog_after, info.unanswered_since), (None, Some(30 * MINUTE)));
+}
+
+#[test]
+fn a_young_twin_is_awaited_and_the_backlog_of_a_replaced_one_is_compared() {
+    for is_replaced in [false, true] {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        add_series(&head, ["b", "west", "up", "node"], minutes(0..=50), 1.0);
+        if is_replaced {
+            add_series(&head, ["c", "west", "up", "node"], minutes(31..=50), 1.0);
+        }
+        let deliver = |last: i64| {
+            for job in ["node", "own"] {
+                add_series(&head, ["a", "west", "up", job], minutes(27..=last), 1.0);
+            }
+            announced(&deliveries, &head, 50 * MINUTE).unwrap().backlog_after
+        };
+        assert_eq!([30, 50].map(deliver), [(!is_replaced).then_some(30 * MINUTE), None]);
+        assert_eq!(late_minutes(&deliveries), Vec::from_iter(is_replaced.then_some([30, 50])));
+    }
+}

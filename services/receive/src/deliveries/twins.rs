@@ -11,6 +11,7 @@
 use super::counterparts::Counterparts;
 use super::gaps::{by_job, common_gaps, several_scrapes};
 use super::rhythm::{MAX_JOBS, interval_of};
+use super::silences::Silence;
 use super::targets::{Target, replica_times};
 use super::times::{BACKLOG_WITHIN, MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
 use farview_head::record::SeriesId;
@@ -92,6 +93,15 @@ fn is_silent(replica: &Labels, behind: i64, all: &[Target<'_>]) -> bool {
     behind > QUEUE_SPREAD && intervals.any(|interval| behind > interval + QUEUE_SPREAD)
 }
 
+/// Returns the first minutes of the silence of each silent replica. One that seems to be replaced may only be cut off, and deliver them.
+pub(super) fn first_minutes_of_silences(targets: &[Target<'_>], newest: i64) -> Vec<Silence> {
+    let silent =
+        replica_times(targets).into_iter().filter(|(replica, times)| is_silent(replica, newest - times.maxt, targets));
+    silent
+        .filter_map(|(replica, times)| Silence::new(replica, times.maxt, newest.min(times.maxt + MAX_INTERVAL)))
+        .collect()
+}
+
 /// Returns the gaps in the scrapes of the running replicas after a time, in ms.
 fn gaps_after(targets: &[Target<'_>], since: i64) -> TimeSet {
     let mut found = TimeSet::default();
@@ -133,9 +143,9 @@ impl<'t, 'a> Twins<'t, 'a> {
         running.retain(|replica, times| !is_silent(replica, newest - times.maxt, targets));
         let mut silent = replicas.clone();
         silent.retain(|replica, own| {
-            let end = TimeRange::new(own.maxt - MAX_INTERVAL, own.maxt - MIN_PAUSE);
+            let end = TimeRange::new((own.maxt - MAX_INTERVAL).max(own.mint), own.maxt - MIN_PAUSE);
             let count = replicas.values().filter(|other| other.intersect(end) == end).count();
-            !running.contains_key(replica) && own.mint <= end.mint && running.len() < count
+            !running.contains_key(replica) && !end.is_empty() && running.len() < count
         });
         let since = silent.values().map(|times| times.maxt).min()?;
         Some(Self { targets, silent, running, since, newest })
