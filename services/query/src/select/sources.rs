@@ -99,6 +99,8 @@ pub(crate) struct SourceTagger<'a> {
     previous: Option<(Labels, i64)>,
     /// The last series for which [`Self::hides_senders`] has compared chunks.
     compared: Option<ChunkSeries>,
+    /// Whether it has found any.
+    pub(crate) has_hidden_senders: bool,
 }
 
 impl<'a> SourceTagger<'a> {
@@ -111,6 +113,7 @@ impl<'a> SourceTagger<'a> {
             known: Vec::new(),
             previous: None,
             compared: None,
+            has_hidden_senders: false,
         }
     }
 
@@ -142,8 +145,10 @@ impl<'a> SourceTagger<'a> {
         }
         let previous = self.compared.replace(series.clone()).filter(|previous| previous.labels == series.labels);
         let mut earlier = previous.iter().flat_map(|previous| &previous.chunks);
-        series.chunks.array_windows().any(|[a, b]| are_of_pair(a, b))
-            || earlier.any(|a| series.chunks.iter().any(|b| are_of_pair(a, b)))
+        let is_pair = series.chunks.array_windows().any(|[a, b]| are_of_pair(a, b))
+            || earlier.any(|a| series.chunks.iter().any(|b| are_of_pair(a, b)));
+        self.has_hidden_senders |= is_pair;
+        is_pair
     }
 
     pub(crate) fn tag(&mut self, series: &mut [ChunkSeries]) {
@@ -429,5 +434,6 @@ mod tests {
             frame[0].chunks[0].source.is_some()
         };
         assert_eq!([a, b].map(has_source), [true, false]);
+        assert!(tagger.has_hidden_senders);
     }
 }

@@ -153,6 +153,12 @@ impl EndpointTask {
             next =
                 tokio::time::timeout(timing.gap, frames.next()).await.map_err(|_| timing.gap_error())?.transpose()?;
         }
+        let func = self.request.hints.as_ref().map_or("", |hints| &hints.func);
+        if tagger.has_hidden_senders && matches!(func, "sum_over_time" | "count_over_time") {
+            self.run.add_info(Notice::info(format!(
+                "the label \"replica\" of Thanos' receivers overrides that of their senders, so {func} can count a scrape of both senders"
+            )));
+        }
         if strip_locally {
             let series = without_labels(stripped, &self.request.without_replica_labels);
             let _ = self.sender.send(Message::Series(series, stripped_held)).await;
