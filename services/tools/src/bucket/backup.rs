@@ -192,7 +192,8 @@ impl Tool for Backup {
         let unrestored = journals::lost::unrestored(&before, &source, is_wanted);
         blocks.extend(&unrestored);
         problems.extend(unrestored.iter().map(|id| {
-            format!("{id}: has samples of the journal that the bucket has lost; run 'farview tools bucket restore --id={id}'")
+            format!("{id}: has samples of the journal that the bucket lacks; run 'farview tools bucket restore --id={id}', or remove \
+                 this folder from the backup if they have expired")
         }));
         let requests = copy_deletions(&source, &backup, &before).await?;
         problems.extend(source.deletions.problems.iter().cloned());
@@ -205,6 +206,9 @@ impl Tool for Backup {
         let mut state = State::new(backup.now(), blocks, &requests);
         state.unrestored = unrestored;
         state.own_journals = own_journals;
+        state.lost_state = lost_state(&states, &previous, &before, &source).await?;
+        state.lost_state.take_if(|time| *time < previous.time - self.keep.as_millis());
+        state.earlier_loss().iter().try_for_each(|text| writeln!(out, "{text}"))?;
         for (copy, folder) in journals.iter().zip([String::new(), format!("{}/", Buckets::OTHER_JOURNALS)]) {
             state.journal_ends.extend(copy.ends.iter().map(|key| format!("{folder}{key}")));
         }
@@ -243,6 +247,28 @@ fn count_gone(state: &State, backup: &Inventory, bucket: &Inventory) -> usize {
     let saved = state.blocks.difference(&state.unrestored).filter_map(|id| backup.blocks.blocks.get(id));
     let is_in_use = |id: BlockId| bucket.get(id).is_some_and(|entry| entry.state.is_in_use());
     saved.filter(|block| !is_in_use(block.meta.ulid) && !holders.have_all(&block.meta, |_| true)).count()
+}
+
+/// Returns the next [`State::lost_state`]. Retention first marks blocks, and leaves the newer ones.
+async fn lost_state(
+    states: &States,
+    previous: &State,
+    backup: &Inventory,
+    bucket: &Inventory,
+) -> anyhow::Result<Option<i64>> {
+    let is_lost = |state: &State| {
+        let count =
+            state.blocks.difference(&state.unrestored).filter(|id| backup.blocks.blocks.contains_key(id)).count();
+        count > 0
+            && state.blocks.iter().all(|id| bucket.get(*id).is_none())
+            && count_gone(state, backup, bucket) == count
+    };
+    if let Some(time) = previous.lost_state.filter(|time| states.times.contains(time))
+        && is_lost(&states.read(time).await?)
+    {
+        return Ok(Some(time));
+    }
+    Ok(is_lost(previous).then_some(previous.time))
 }
 
 /// Returns whether a backup and a bucket both have blocks, and share neither a stream nor an upload.

@@ -89,6 +89,10 @@ impl Tool for Restore {
                 || journals.iter().any(|copy| !copy.names.is_empty()),
             "this state has no block between --min-time and --max-time"
         );
+        if self.ids.is_empty() {
+            plan.keep_expired(state.time, range, &target);
+        }
+        plan.problems.extend(state.earlier_loss().filter(|_| self.state.is_none()));
         let added = plan.added().filter_map(|block| Some((saved.get(block.meta.ulid)?.kind, block))).collect();
         for (id, fault) in find_faults(&backup, added).await {
             if !self.ids.is_empty() {

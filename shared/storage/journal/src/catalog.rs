@@ -103,6 +103,11 @@ pub struct Cut {
 }
 
 impl Cut {
+    /// Returns whether its blocks have been written.
+    pub fn is_done(&self) -> bool {
+        self.done.is_some()
+    }
+
     /// Returns the numbers of its logs.
     pub fn log_numbers(&self) -> impl Iterator<Item = u64> {
         self.logs.keys().copied()
@@ -291,14 +296,14 @@ impl Catalog {
         Arc::clone(&self.id)
     }
 
-    /// Reads the catalog without changing it. Returns the cuts whose samples are not in blocks yet.
+    /// Reads the catalog without changing it. Returns the cuts whose segments are not deleted.
     ///
     /// # Errors
     /// [`JournalError`] if the bucket fails, or an entry is missing or damaged.
-    pub async fn unflushed_cuts(&self) -> Result<Vec<Cut>> {
+    pub async fn cuts(&self) -> Result<Vec<Cut>> {
         self.load().await?;
         let state = self.state();
-        Ok(state.cuts.values().filter(|cut| cut.done.is_none()).cloned().collect())
+        Ok(state.cuts.values().cloned().collect())
     }
 
     pub(crate) fn state(&self) -> Arc<State> {

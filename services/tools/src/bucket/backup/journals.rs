@@ -125,9 +125,9 @@ impl JournalCopy {
                     let both = Comparison { folder, bucket: from, live: source, backup: to, saved: &target, blocks };
                     copy.prepare_backup(both).await?;
                 }
-                Direction::Restore(_) => {
+                Direction::Restore(times) => {
                     let both = Comparison { folder, bucket: to, live: &target, backup: from, saved: source, blocks };
-                    copy.prepare_restore(both, direction).await?;
+                    copy.prepare_restore(both, times).await?;
                 }
             }
         }
@@ -155,10 +155,10 @@ impl JournalCopy {
         Ok(())
     }
 
-    async fn prepare_restore(&mut self, both: Comparison<'_>, direction: Direction) -> anyhow::Result<()> {
+    async fn prepare_restore(&mut self, both: Comparison<'_>, times: TimeRange) -> anyhow::Result<()> {
         let Comparison { folder, bucket, live, saved, .. } = both;
         let name = bucket.name();
-        let relation = self.relation(saved, live, direction).await?;
+        let relation = self.relation(saved, live, Direction::Restore(times)).await?;
         if relation == Relation::Conflicts {
             both.salvage_logs(saved.unflushed.keys().collect(), &mut self.report).await?;
             self.report.problems.push(format!(
@@ -178,6 +178,7 @@ impl JournalCopy {
         }
         self.report.notes.push(format!("{folder} stays, because {name} has the same or a newer journal"));
         if live.damage.is_none() {
+            both.flush_again(times, &mut self.report).await?;
             both.salvage(&mut self.report).await?;
         }
         let repaired = journals(bucket).await?.remove(folder).unwrap_or_default();

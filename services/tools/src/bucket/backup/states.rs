@@ -30,6 +30,9 @@ pub(in crate::bucket) struct State {
     /// The names of the journals whose members upload their blocks to the bucket.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(in crate::bucket) own_journals: BTreeSet<String>,
+    /// The time of a recent state of which the bucket has lost all blocks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::bucket) lost_state: Option<i64>,
     /// Those of the blocks that the bucket lacks, because they were made from [lost segments](super::journals::lost).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(in crate::bucket) unrestored: BTreeSet<BlockId>,
@@ -56,6 +59,7 @@ impl State {
             deletions,
             journal_ends: Vec::new(),
             own_journals: BTreeSet::new(),
+            lost_state: None,
             unrestored: BTreeSet::new(),
         }
     }
@@ -66,6 +70,15 @@ impl State {
         let listed = backup.described().filter(|(entry, _)| entry.state != BlockState::Tombstone);
         let time = listed.map(|(_, block)| block.objects.modified).max().unwrap_or_default();
         Self::new(time, needed.map(|entry| entry.id).collect(), &backup.deletions.requests)
+    }
+
+    /// Describes [`Self::lost_state`].
+    pub(in crate::bucket) fn earlier_loss(&self) -> Option<String> {
+        let time = farview_model::time::rfc3339(self.lost_state?);
+        Some(format!(
+            "the bucket has lost all blocks of the state of {time}, so the newest state lacks them; unless they have expired, run \
+             'farview tools bucket restore --state={time}'"
+        ))
     }
 
     pub(in crate::bucket) fn deletions(&self) -> impl Iterator<Item = Request> {

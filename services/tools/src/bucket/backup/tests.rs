@@ -205,3 +205,41 @@ async fn a_restored_journal_keeps_its_id_and_gives_its_blocks_other_sources() {
         assert_ne!(entries::origin(&old), entries::origin(&new));
     }
 }
+
+#[tokio::test]
+async fn restore_names_the_state_before_a_loss_that_later_backups_have_seen() {
+    let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let bucket = journal(&live, &[(1, r#""journal":{}"#)], &[], "a").await;
+    write_cut(&bucket).await;
+    assert!(run::<Backup>(&live, &saved).await.0);
+    let id = Inventory::read(&bucket).await.unwrap().entries().next().unwrap().id;
+    std::fs::remove_dir_all(live.path().join(id.to_string())).unwrap();
+    for _ in 0..2 {
+        assert!(run::<Backup>(&live, &saved).await.1.contains("restore --state="));
+    }
+    let (is_done, said) = run::<Restore>(&live, &saved).await;
+    assert!(!is_done && said.contains("restore --state="), "{said}");
+    write_cut(&bucket).await;
+    assert!(run::<Backup>(&live, &saved).await.0 && run::<Restore>(&live, &saved).await.0);
+}
+
+#[tokio::test]
+async fn restore_keeps_expired_blocks_and_flushed_logs_that_are_newer_than_the_backup() {
+    use farview_block::{DeletionMark, MarkReason};
+    for has_expired in [false, true] {
+        let [live, saved, other] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let bucket = journal(&live, &[(1, r#""journal":{}"#)], &[], "a").await;
+        assert!(run::<Backup>(&live, &saved).await.0);
+        if has_expired {
+            write_cut(&bucket).await;
+            let id = Inventory::read(&bucket).await.unwrap().entries().next().unwrap().id;
+            change::mark(&bucket, DeletionMark::new(id, &MarkReason::Expired, bucket.now() + 1_000)).await.unwrap();
+        } else {
+            saved_log(&live, &other).await;
+            journal(&live, &[(3, r#""done":{"cut":2,"samples":2}"#)], &[], "a").await;
+        }
+        assert!(run::<Restore>(&live, &saved).await.0);
+        let blocks = Inventory::read(&bucket).await.unwrap();
+        assert_eq!(Vec::from_iter(blocks.entries().map(|entry| &entry.state)), [&BlockState::Current], "{has_expired}");
+    }
+}

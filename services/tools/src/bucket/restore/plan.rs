@@ -16,7 +16,7 @@ use farview_block::inventory::expired::Filters;
 use farview_block::lineage::{former_sources, labels, sources};
 use farview_block::rollups::Description;
 use farview_block::{
-    BlockId, BlockKind, BlockMeta, BlockState, DeletionMark, FetchedBlock, Holders, Inventory, Provenance,
+    BlockId, BlockKind, BlockMeta, BlockState, DeletionMark, FetchedBlock, Holders, Inventory, MarkReason, Provenance,
     allow_overlap,
 };
 use farview_model::{TimeRange, TimeSet};
@@ -171,6 +171,18 @@ impl<'a> Plan<'a> {
         }
         plan.wanted = wanted.len();
         plan
+    }
+
+    /// Keeps all blocks that have expired since the time of a state, in ms. A wrong retention also marks those that are newer than the state.
+    pub(super) fn keep_expired(&mut self, state: i64, range: TimeRange, target: &'a Inventory) {
+        for (entry, block) in target.described() {
+            let has_expired =
+                block.objects.mark_reason == Some(MarkReason::Expired) && block.marked_at() >= Some(state);
+            let is_planned = self.marked.contains(&entry.id) || self.discarded.contains(&(entry.kind, entry.id));
+            if has_expired && !is_planned && block.is_intact() && block.meta.range().overlaps(range) {
+                self.add(&Item::new(entry.kind, block, target), target);
+            }
+        }
     }
 
     /// Returns the blocks to restore, and records those that are damaged in the backup.

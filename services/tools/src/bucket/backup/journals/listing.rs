@@ -27,6 +27,8 @@ pub(super) struct Journal {
     pub(super) end_markers: BTreeSet<String>,
     /// The folders of the logs whose samples are not in blocks yet, each with a slash at its end, and their cuts.
     pub(super) unflushed: BTreeMap<String, Arc<Cut>>,
+    /// The same for the other logs whose segments are not deleted yet.
+    pub(super) flushed: BTreeMap<String, Arc<Cut>>,
     /// The reason why members cannot read the catalog.
     pub(super) damage: Option<String>,
 }
@@ -128,12 +130,11 @@ pub(super) async fn journals(bucket: &Bucket) -> anyhow::Result<BTreeMap<String,
         }
         // No member has deleted a segment of a log that is still unflushed after the listing.
         let name = folder.strip_prefix(JOURNALS).unwrap_or_default().trim_start_matches('/');
-        match Catalog::new(Arc::new(BucketStorage::new(bucket, name))).unflushed_cuts().await {
+        match Catalog::new(Arc::new(BucketStorage::new(bucket, name))).cuts().await {
             Ok(cuts) => {
                 for cut in cuts.into_iter().map(Arc::new) {
-                    journal
-                        .unflushed
-                        .extend(cut.log_numbers().map(|log| (format!("{logs}/{log:010}/"), Arc::clone(&cut))));
+                    let known = if cut.is_done() { &mut journal.flushed } else { &mut journal.unflushed };
+                    known.extend(cut.log_numbers().map(|log| (format!("{logs}/{log:010}/"), Arc::clone(&cut))));
                 }
             }
             Err(error @ JournalError::Damaged { .. }) => {

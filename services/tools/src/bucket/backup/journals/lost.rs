@@ -13,7 +13,7 @@ use super::listing::{CONCURRENT_OBJECTS, Journal, damaged, read};
 use farview_block::lineage::sources;
 use farview_block::{BlockId, FetchedBlock, Inventory};
 use farview_journal::{BucketBlocks, JournalMetrics, block_source, entries, is_damaged};
-use farview_model::Labels;
+use farview_model::{Labels, TimeRange};
 use farview_objstore::Bucket;
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
@@ -90,7 +90,7 @@ impl Comparison<'_> {
         for (found, key) in
             checks.try_collect::<Vec<_>>().await?.into_iter().filter(|(damage, _)| *damage != Some(false))
         {
-            let Some(content) = intact(&key, read(self.backup, &key).await?, report) else { continue };
+            let Some(content) = intact(self.backup, &key, read(self.backup, &key).await?, report) else { continue };
             match found {
                 Some(_) => self.bucket.put(&key, content).await?,
                 None => {
@@ -126,7 +126,7 @@ impl Comparison<'_> {
         if !keys.is_empty() && self.is_own() {
             let known = self.known_sources().await?;
             for of_log in Vec::from_iter(keys.chunk_by(|a, b| log_of(a) == log_of(b))) {
-                self.write_blocks(of_log, |source, _| known.contains(&source), report).await?;
+                self.write_blocks(self.backup, of_log, |source, _| known.contains(&source), report).await?;
             }
         }
         Ok(())
@@ -153,7 +153,22 @@ impl Comparison<'_> {
                 known.contains(&source)
                     || origins.iter().any(|origin| known.contains(&block_source(origin, cut, external)))
             };
-            self.write_blocks(&Vec::from_iter(self.saved.objects(log).cloned()), is_known, report).await?;
+            self.write_blocks(self.backup, &Vec::from_iter(self.saved.objects(log).cloned()), is_known, report).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the flushed logs of the members as blocks again, if the bucket has lost all blocks of their window.
+    pub(super) async fn flush_again(&self, times: TimeRange, report: &mut Report) -> anyhow::Result<()> {
+        if self.live.flushed.is_empty() || !self.is_own() {
+            return Ok(());
+        }
+        let windows = BTreeSet::from_iter(self.known_sources().await?.iter().map(|source| source.time()));
+        for (log, cut) in &self.live.flushed {
+            if cut.range().overlaps(times) && !windows.contains(&cut.range().mint) {
+                self.write_blocks(self.bucket, &Vec::from_iter(self.live.objects(log).cloned()), |_, _| false, report)
+                    .await?;
+            }
         }
         Ok(())
     }
@@ -168,9 +183,10 @@ impl Comparison<'_> {
         Ok(known)
     }
 
-    /// Writes saved segments of one log as blocks.
+    /// Writes segments of one log as blocks.
     async fn write_blocks(
         &self,
+        from: &Bucket,
         keys: &[String],
         is_known: impl Fn(BlockId, &Labels) -> bool,
         report: &mut Report,
@@ -181,8 +197,8 @@ impl Comparison<'_> {
         let mut segments = Vec::new();
         let mut samples = 0;
         for keys in keys.chunks(CONCURRENT_OBJECTS) {
-            let found = futures::future::try_join_all(keys.iter().map(|key| read(self.backup, key))).await?;
-            segments.extend(keys.iter().zip(found).filter_map(|(key, content)| intact(key, content, report)));
+            let found = futures::future::try_join_all(keys.iter().map(|key| read(from, key))).await?;
+            segments.extend(keys.iter().zip(found).filter_map(|(key, content)| intact(from, key, content, report)));
             if segments.iter().map(bytes::Bytes::len).sum::<usize>() >= MAX_BYTES {
                 samples += blocks.write_segments(&std::mem::take(&mut segments), &is_known).await?;
             }
@@ -200,10 +216,10 @@ impl Comparison<'_> {
     }
 }
 
-/// Returns the content of a segment of the backup, or reports that it is damaged.
-fn intact(key: &str, content: Option<bytes::Bytes>, report: &mut Report) -> Option<bytes::Bytes> {
+/// Returns the content of a segment, or reports that it is damaged.
+fn intact(from: &Bucket, key: &str, content: Option<bytes::Bytes>, report: &mut Report) -> Option<bytes::Bytes> {
     let content = content.filter(|content| !is_damaged(content));
-    report.problems.extend(content.is_none().then(|| format!("{} from the backup", damaged(key))));
+    report.problems.extend(content.is_none().then(|| format!("{} from {}", damaged(key), from.name())));
     content
 }
 
