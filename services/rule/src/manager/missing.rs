@@ -127,6 +127,16 @@ fn is_hidden(source: &str, current: &BTreeMap<Arc<str>, Outage>) -> bool {
     current.contains_key(QUERY_SERVICE) || source.starts_with(SenderInfo::COMPONENT) && current.contains_key(SHARED[0])
 }
 
+/// Lets an outage of the receivers continue one of the bucket that has just `ended`, and the other way round. Receivers cannot start without
+/// their bucket. A pause between the two alerts would let those through that they inhibit.
+fn hand_over(ended: &BTreeMap<Arc<str>, Outage>, current: &mut BTreeMap<Arc<str>, Outage>) {
+    for [from, to] in [[BUCKET, SHARED[0]], [SHARED[0], BUCKET]] {
+        if let Some((before, outage)) = ended.get(from).zip(current.get_mut(to)) {
+            outage.since = outage.since.min(before.since);
+        }
+    }
+}
+
 impl Outage {
     /// Continues the state of the last check. Its alert inhibits others, so it ends if the senders do not catch up for the time `patience`.
     /// Times are in ms.
@@ -226,6 +236,7 @@ impl MissingSources {
                     outage.continue_from(&before, now, self.missing_for);
                 }
             }
+            hand_over(&known, &mut current);
             known.retain(|_, ended| ended.sent_at.is_some());
             let hidden = Vec::from_iter(known.extract_if(.., |source, _| is_hidden(source, &current)));
             current.extend(hidden);
@@ -362,5 +373,13 @@ mod tests {
             assert_eq!(outage_of(sender, &[sender].into(), &known), expected, "{now}");
             assert_eq!(outage_of(RESULTS, &[RESULTS].into(), &known), RESULTS);
         }
+    }
+
+    #[test]
+    fn receivers_that_stop_without_their_bucket_continue_its_outage() {
+        let since = |source: &str, since| (source.into(), Outage { since, ..Outage::default() });
+        let mut current = BTreeMap::from([since("receive", 500), since("store", 500)]);
+        hand_over(&BTreeMap::from([since(BUCKET, 100)]), &mut current);
+        assert_eq!([current["receive"].since, current["store"].since], [100, 500]);
     }
 }
