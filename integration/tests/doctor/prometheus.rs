@@ -80,3 +80,11 @@ async fn half_an_installation_is_found() {
     finds_one(&stage.query(&[&sidecar], &[]), check, "--query.lookback-delta=15m").await;
     finds_one(&stage.query(&[&sidecar, &store], &["--query.lookback-delta=15m"]), check, "no sidecar uploads").await;
 }
+
+#[tokio::test]
+async fn a_long_scrape_interval_in_a_label_of_a_target_is_found() {
+    let target = farview_testkit::prometheus::ScrapeTarget::start(1).await.unwrap();
+    let job = serde_json::json!({"job_name": "slow", "static_configs": [{"targets": [target.addr()], "labels": {"__scrape_interval__": "10m"}}]});
+    let config = format!("global: {{external_labels: {{cluster: home}}}}\nscrape_configs: [{job}]\n");
+    uploading(prometheus(HOME).config(&config), "scrapes-too-rare", "slow is scraped every 10m").await;
+}

@@ -19,6 +19,8 @@ const FLAGS: [&str; 6] =
     ["query.lookback-delta", "storage.tsdb.", "web.enable-", "web.listen-address", "web.config.file", "config.file"];
 /// Maximum memory for the list of targets, in bytes.
 const MAX_TARGET_BYTES: u64 = 64 << 20;
+/// Maximum number of targets that are read with all their discovered labels.
+const MAX_LISTED_TARGETS: usize = 2_000;
 /// The usual lookback delta, in ms.
 const LOOKBACK: i64 = 300_000;
 /// Tolerance between the start of Prometheus and the time of a file, which a file server may have set, in ms.
@@ -64,8 +66,16 @@ struct Alerting {
 
 #[derive(Deserialize)]
 struct Job {
+    #[serde(alias = "scrapePool")]
     job_name: String,
+    #[serde(alias = "scrapeInterval")]
     scrape_interval: farview_config::PromDuration,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ActiveTargets {
+    active_targets: Vec<Job>,
 }
 
 impl Configuration {
@@ -117,6 +127,7 @@ impl PrometheusFacts {
             slowest_job: configuration
                 .scrape_configs
                 .into_iter()
+                .chain(self.jobs_of_targets().await.unwrap_or_default())
                 .map(|job| (job.scrape_interval.as_millis(), job.job_name))
                 .max(),
             id: runtime.start_time,
@@ -133,6 +144,19 @@ impl PrometheusFacts {
             wrong_folder: wrong_folder.unwrap_or_default(),
             renamed: renamed.map(|one| (one.labels.to_map(), Range(one.range.mint, one.range.maxt))).collect(),
         })
+    }
+
+    /// Returns the job and interval of each target, unless there are too many. The configuration lacks the intervals that labels set, and
+    /// the jobs of `scrape_config_files`.
+    async fn jobs_of_targets(&self) -> Result<Vec<Job>, StoreError> {
+        let count = [("query", "scalar(count(up) or vector(0))".to_owned())];
+        let (count, _): (Scalar, _) = self.prometheus.get("/api/v1/query", &count, TIMEOUT).await?;
+        if !count.result.1.parse().is_ok_and(|count: usize| count <= MAX_LISTED_TARGETS) {
+            return Ok(Vec::new());
+        }
+        let targets =
+            self.prometheus.get::<ActiveTargets>("/api/v1/targets", &[("state", "active".to_owned())], TIMEOUT).await?;
+        Ok(targets.0.active_targets)
     }
 
     async fn targets(&self, time: i64) -> Result<Vec<u32>, StoreError> {

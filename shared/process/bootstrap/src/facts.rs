@@ -45,8 +45,12 @@ pub(crate) fn reporter(identity: &Service, component: &str, readiness: &Readines
         own.certificates = certificates.collect();
         for flag in ["data-dir", "tsdb.path"] {
             let volume = nix::sys::statvfs::statvfs(own.flag(flag)).ok().filter(|volume| volume.blocks() > 0);
-            own.free_space
-                .extend(volume.map(|it| (flag.to_owned(), it.blocks_available().saturating_mul(it.fragment_size()))));
+            // Without a free inode, no file can be created. Some file systems have no fixed number of them.
+            let free = volume.map(|volume| match volume.files() > 0 && volume.files_available() == 0 {
+                true => 0,
+                false => volume.blocks_available().saturating_mul(volume.fragment_size()),
+            });
+            own.free_space.extend(free.map(|bytes| (flag.to_owned(), bytes)));
         }
         let memory = memory::anonymous().zip(own.memory_limit);
         own.memory.extend(memory.map(|(used, limit)| Memory { flag: None, used, limit }));
