@@ -214,3 +214,16 @@ async fn contradicting_flags_of_the_compactor_are_found_until_it_stops() {
         finds(&query, &[]).await;
     }
 }
+
+#[tokio::test]
+async fn a_store_on_the_previous_bucket_does_not_serve_a_folder() {
+    let stage = Stage::new();
+    let server = prometheus(&[("cluster", "home")]).start().await.unwrap();
+    stage.block(days_ago(37), DAY, 36 * DAY);
+    let (_s3, previous) = stage.s3().await;
+    let folder = tempfile::tempdir().unwrap();
+    let new = format!("--objstore.config={}", farview_integration::blocks::folder_bucket(folder.path()));
+    let sidecar = stage.uploader(&server, &new);
+    let store = stage.store(&previous, &[]);
+    finds_one(&stage.query(&[&sidecar, &store], &[]), "blocks-unserved", "No store serves bucket").await;
+}

@@ -98,9 +98,9 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
             .filter(|bucket| bucket.failure.is_none() && !has_store(&bucket.name, &bucket.prefix))?;
         // A folder may be mounted at different paths.
         let external = service.prometheus.iter().flatten().map(|prometheus| &prometheus.labels).next();
-        if bucket.name.contains('/')
-            && installation.streams().any(|(_, stream)| external.is_none_or(|own| stream.labels == *own))
-        {
+        let mut in_folders =
+            installation.streams().filter(|(store, _)| store.buckets.iter().any(|one| one.name.contains('/')));
+        if bucket.name.contains('/') && in_folders.any(|(_, stream)| external.is_none_or(|own| stream.labels == *own)) {
             return None;
         }
         let finding = Finding::new(
