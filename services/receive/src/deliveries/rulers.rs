@@ -25,7 +25,11 @@ fn is_current(times: &[i64], now: i64) -> bool {
 /// Returns these series as senders with a backlog.
 pub(super) fn waiting_results(stream: &Stream, slots: Slots, now: i64) -> Vec<SenderInfo> {
     let recent = TimeRange::new(now - MAX_AGE, i64::MAX);
-    let marks = stream.select(&[Matcher::equal(METRIC_NAME, PROGRESS)], recent, slots);
+    let marks = stream.select(
+        &[Matcher::equal(METRIC_NAME, PROGRESS), Matcher::equal(SenderInfo::SKIPPED_LABEL, "")],
+        recent,
+        slots,
+    );
     let describe = |mark: SeriesRef<'_>| {
         // Other series about the progress have a remark in parentheses.
         let name = mark.get("rule").filter(|name| !name.ends_with(')'))?;

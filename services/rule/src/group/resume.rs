@@ -254,7 +254,14 @@ impl RuleRun {
         let recent = latest.saturating_sub(group.schedule.interval.saturating_mul(MAX_STEPS));
         let gaps = self.gaps.iter().filter(|gap| !gap.is_skipped || gap.last >= recent).flat_map(|gap| {
             let before = Some(group.schedule.previous(if gap.is_skipped { gap.first.max(recent) } else { gap.first }));
-            gap.affected.patterns().iter().map(move |pattern| (gap_labels(&group.id, entry, pattern), before))
+            // Receivers announce the other marks of a ruler with remote write as a backlog.
+            let is_labelled = gap.is_skipped && scope.shared.history.recent.is_none();
+            let skipped =
+                Labels::from_pairs(is_labelled.then_some((farview_storeapi::SenderInfo::SKIPPED_LABEL, "true")));
+            gap.affected
+                .patterns()
+                .iter()
+                .map(move |pattern| (gap_labels(&group.id, entry, pattern).with(&skipped), before))
         });
         let mut marks: Vec<_> = behind.into_iter().chain(gaps).collect();
         let names = self.state.alerts().filter_map(|alert| alert.labels.get("alertname"));

@@ -52,6 +52,9 @@ impl SenderInfo {
     /// The name of the entries of [`Self::of_result`]. That of each sender contains `@`.
     pub const RESULTS: &'static str = "results";
 
+    /// The label by which a ruler marks the times that a slow group has skipped. Prometheus would lack them too, so they are no backlog.
+    pub const SKIPPED_LABEL: &'static str = "skipped";
+
     /// Creates the entry for a metric that rules write. Queries for it get the info about the late backlogs of all senders.
     pub fn of_result(metric: &str, reach: Option<i64>) -> Self {
         let labels = Labels::from_pairs([(METRIC_NAME, metric)]);
