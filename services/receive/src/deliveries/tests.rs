@@ -905,3 +905,38 @@ fn a_young_twin_is_awaited_and_the_backlog_of_a_replaced_one_is_compared() {
         assert_eq!(late_minutes(&deliveries), Vec::from_iter(is_replaced.then_some([30, 50])));
     }
 }
+
+#[test]
+fn a_twin_stays_awaited_while_other_agents_begin_that_do_not_reach_its_target() {
+    for is_failing in [false, true] {
+        let head = silent_twin();
+        add_series(&head, ["a", "west", "up", "own"], minutes(0..=30), 1.0);
+        let began = if is_failing { 45 } else { 50 };
+        add_series(&head, ["c", "west", "up", "node"], minutes(began..=50), 1.0);
+        for (replica, first) in [("b", 31), ("c", began)].into_iter().filter(|_| is_failing) {
+            add_series(&head, [replica, "west", "up", "own"], minutes(first..=50), 0.0);
+        }
+        assert_eq!(first_sender(&head, 50).backlog_after, Some(30 * MINUTE), "{is_failing}");
+    }
+}
+
+#[test]
+fn an_agent_that_ends_with_its_node_stops_no_rules() {
+    let head = Head::new(0);
+    for (replica, last) in [("a", 30), ("b", 50)] {
+        let labels = Labels::from_pairs([(METRIC_NAME, "up"), ("instance", replica), ("job", "node")]);
+        add_labels(&head, replica, &labels, minutes(0..=last), 1.0);
+    }
+    let info = first_sender(&head, 50);
+    assert_eq!((info.backlog_after, info.unanswered_since), (None, Some(30 * MINUTE)));
+}
+
+#[test]
+fn the_times_that_a_slow_ruler_has_skipped_are_no_backlog() {
+    for skipped in ["", "true"] {
+        let head = Head::new(0);
+        let mark = [(METRIC_NAME, "farview_rule_evaluated_timestamp_seconds"), ("rule", "total"), ("skipped", skipped)];
+        add_labels(&head, "a", &Labels::from_pairs(mark), [2 * MINUTE], 60.0);
+        assert_eq!(announced(&deliveries(), &head, 2 * MINUTE).is_some(), skipped.is_empty());
+    }
+}

@@ -26,7 +26,7 @@ struct Replicas<'t, 'a> {
 
 impl Replicas<'_, '_> {
     fn all_fail(&self, time: i64) -> bool {
-        self.running.iter().all(|target| target.was_up(time) == Some(false))
+        self.running.iter().all(|target| target.first() > time || target.was_up(time) == Some(false))
     }
 
     /// Returns the time by which the silent one should have delivered its next scrape, in ms.
@@ -141,11 +141,19 @@ impl<'t, 'a> Twins<'t, 'a> {
         let newest = replicas.values().map(|times| times.maxt).max()?;
         let mut running = replicas.clone();
         running.retain(|replica, times| !is_silent(replica, newest - times.maxt, targets));
+        // A running replica and its own successor count as one.
+        let with_older = |new: &TimeRange| {
+            running
+                .values()
+                .filter(|other| *other == new || other.mint <= new.mint && other.maxt - new.mint >= MIN_PAUSE)
+                .count()
+        };
+        let running_count = running.values().map(with_older).max()?;
         let mut silent = replicas.clone();
         silent.retain(|replica, own| {
             let end = TimeRange::new((own.maxt - MAX_INTERVAL).max(own.mint), own.maxt - MIN_PAUSE);
             let count = replicas.values().filter(|other| other.intersect(end) == end).count();
-            !running.contains_key(replica) && !end.is_empty() && running.len() < count
+            !running.contains_key(replica) && !end.is_empty() && running_count < count
         });
         let since = silent.values().map(|times| times.maxt).min()?;
         Some(Self { targets, silent, running, since, newest })
@@ -178,8 +186,16 @@ impl<'t, 'a> Twins<'t, 'a> {
                 // Each agent may scrape itself under its own address.
                 && !target.is_agent()
         };
-        let unanswered = counterparts.targets().filter(|replicas| !replicas.iter().any(is_running));
-        unanswered.flatten().find(is_missing).map(Target::last)
+        let (answered, unanswered): (Vec<_>, Vec<_>) =
+            counterparts.targets().partition(|replicas| replicas.iter().any(is_running));
+        // The agents of a DaemonSet have no target in common, and end with their nodes.
+        let in_pair = BTreeSet::from_iter(answered.iter().flatten().map(|target| target.stream.external()));
+        unanswered
+            .into_iter()
+            .flatten()
+            .filter(|target| in_pair.contains(target.stream.external()))
+            .find(is_missing)
+            .map(Target::last)
     }
 }
 
