@@ -7,7 +7,7 @@
 //! For example, a backup copies segment 7 at 12:00. The bucket loses it, and the members skip it at 15:00. The next backup writes it as a
 //! block of the backup, and fails until `restore` has copied that block.
 //!
-//! The invariant: a backup deletes its copy of a segment without making a block only if members have read it, and their blocks of that window exist.
+//! The invariant: a segment leaves a backup only after members have read it and written a block of its window, or after it has become a block.
 
 use super::listing::{CONCURRENT_OBJECTS, Journal, damaged, read};
 use farview_block::lineage::sources;
