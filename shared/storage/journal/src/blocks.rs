@@ -211,6 +211,12 @@ fn by_stream(slots: &[Bytes]) -> Result<BTreeMap<Labels, Vec<Bytes>>> {
     Ok(streams)
 }
 
+/// Returns the external labels of the series in a segment, unless it is damaged.
+pub fn segment_streams(object: &[u8]) -> Option<Vec<Labels>> {
+    let Segment::Records(records) = segment::decode(object).ok()? else { return Some(Vec::new()) };
+    Some(by_stream(&[records.into()]).ok()?.into_keys().collect())
+}
+
 /// Returns the records of a cut for each slot.
 fn export(head: &farview_head::Head, cut: u64) -> Vec<Bytes> {
     farview_model::Slots::ALL.iter().map(|slot| head.export(cut, slot).into()).collect()

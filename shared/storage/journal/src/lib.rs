@@ -39,7 +39,7 @@ mod upkeep;
 mod writer;
 
 pub use batch::{Batch, CompressedRecords, MAX_BATCH_BYTES};
-pub use blocks::{Blocks, BucketBlocks, block_source, write_head};
+pub use blocks::{Blocks, BucketBlocks, block_source, segment_streams, write_head};
 pub use catalog::{Catalog, Cut, entries};
 pub use compute::compute;
 pub use error::JournalError;

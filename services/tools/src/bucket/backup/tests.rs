@@ -104,11 +104,14 @@ fn two_samples() -> bytes::Bytes {
     std::fs::read("../../shared/storage/journal/testdata/segment").unwrap().into()
 }
 
-/// Writes a block for the first window, as members do before their cut is done.
+/// Writes a block with [`two_samples`]. It is that of the first cut, if the journal has one.
 async fn write_cut(bucket: &Bucket) {
+    use farview_journal::{Blocks, BucketBlocks, BucketStorage, Catalog};
     let scratch = tempfile::tempdir().unwrap();
-    let blocks = farview_journal::BucketBlocks::new(bucket, scratch.path().into(), "receive", Default::default());
-    blocks.unwrap().write_segments(&[two_samples(), two_samples()], |_, _| false).await.unwrap();
+    let blocks = BucketBlocks::new(bucket, scratch.path().into(), "receive", Default::default()).unwrap();
+    let cuts = Catalog::new(std::sync::Arc::new(BucketStorage::new(bucket, "j"))).cuts().await.unwrap();
+    let records = farview_journal::read_any(&two_samples()[8..]).unwrap();
+    blocks.write("a", &cuts.into_iter().next().unwrap_or_default(), vec![records.into()]).await.unwrap();
 }
 
 /// Returns a bucket whose only log has two segments with two samples each, and their keys. A backup has copied them.
@@ -235,11 +238,16 @@ async fn restore_keeps_expired_blocks_and_flushed_logs_that_are_newer_than_the_b
             let id = Inventory::read(&bucket).await.unwrap().entries().next().unwrap().id;
             change::mark(&bucket, DeletionMark::new(id, &MarkReason::Expired, bucket.now() + 1_000)).await.unwrap();
         } else {
+            // Another journal has a block for the same window.
+            write_cut(&bucket).await;
             saved_log(&live, &other).await;
             journal(&live, &[(3, r#""done":{"cut":2,"samples":2}"#)], &[], "a").await;
         }
         assert!(run::<Restore>(&live, &saved).await.0);
         let blocks = Inventory::read(&bucket).await.unwrap();
-        assert_eq!(Vec::from_iter(blocks.entries().map(|entry| &entry.state)), [&BlockState::Current], "{has_expired}");
+        assert_eq!(
+            Vec::from_iter(blocks.entries().map(|entry| &entry.state)),
+            vec![&BlockState::Current; if has_expired { 1 } else { 2 }]
+        );
     }
 }

@@ -7,12 +7,12 @@
 //! For example, a backup copies segment 7 at 12:00. The bucket loses it, and the members skip it at 15:00. The next backup writes it as a
 //! block of the backup, and fails until `restore` has copied that block.
 //!
-//! The invariant: a segment leaves a backup only after members have read it and written a block of its window, or after it has become a block.
+//! The invariant: a segment leaves a backup only after members have read it and written blocks of its cut, or after it has become a block.
 
 use super::listing::{CONCURRENT_OBJECTS, Journal, damaged, read};
-use farview_block::lineage::sources;
+use farview_block::lineage::{former_sources, sources};
 use farview_block::{BlockId, FetchedBlock, Inventory};
-use farview_journal::{BucketBlocks, JournalMetrics, block_source, entries, is_damaged};
+use farview_journal::{BucketBlocks, Cut, JournalMetrics, block_source, entries, is_damaged, segment_streams};
 use farview_model::{Labels, TimeRange};
 use farview_objstore::Bucket;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -52,6 +52,29 @@ pub(super) struct Comparison<'a> {
     pub(super) backup: &'a Bucket,
     pub(super) saved: &'a Journal,
     pub(super) blocks: BlockBuckets<'a>,
+}
+
+/// The keys of the objects of a log, and its cut.
+struct Log<'a> {
+    keys: Vec<String>,
+    cut: &'a Cut,
+}
+
+impl<'a> Log<'a> {
+    fn of(journal: &Journal, folder: &str, cut: &'a Cut) -> Self {
+        Self { keys: journal.objects(folder).cloned().collect(), cut }
+    }
+
+    /// Returns the streams of its first readable segment with series.
+    async fn first_streams(&self, bucket: &Bucket) -> anyhow::Result<Vec<Labels>> {
+        for key in &self.keys {
+            let streams = read(bucket, key).await?.and_then(|object| segment_streams(&object)).unwrap_or_default();
+            if !streams.is_empty() {
+                return Ok(streams);
+            }
+        }
+        Ok(Vec::new())
+    }
 }
 
 /// Returns the folder of the log of a segment, with a slash at its end.
@@ -134,6 +157,26 @@ impl Comparison<'_> {
 
     /// Writes those streams of some saved logs as blocks for which the block of their cut does not exist.
     pub(super) async fn salvage_logs(&self, logs: Vec<&String>, report: &mut Report) -> anyhow::Result<()> {
+        let logs = logs.into_iter().map(|log| Log::of(self.saved, log, &self.saved.unflushed[log])).collect();
+        self.write_logs(self.backup, logs, !self.blocks.is_backup, report).await
+    }
+
+    /// Does the same for the flushed logs that the members still have.
+    pub(super) async fn flush_again(&self, times: TimeRange, report: &mut Report) -> anyhow::Result<()> {
+        let flushed = self.live.flushed.iter().filter(|(_, cut)| cut.range().overlaps(times));
+        let logs = flushed.map(|(log, cut)| Log::of(self.live, log, cut)).collect();
+        self.write_logs(self.bucket, logs, false, report).await
+    }
+
+    /// Writes the lost streams of logs. Only their segments tell which streams they have, and these can be many gigabytes. Unless it
+    /// `reads_all`, it therefore skips a log if the blocks for its first segment with series exist.
+    async fn write_logs(
+        &self,
+        from: &Bucket,
+        logs: Vec<Log<'_>>,
+        reads_all: bool,
+        report: &mut Report,
+    ) -> anyhow::Result<()> {
         if logs.is_empty() || !self.is_own() {
             return Ok(());
         }
@@ -142,32 +185,15 @@ impl Comparison<'_> {
         let origins = [read(self.bucket, &first).await?, read(self.backup, &first).await?];
         let id = origins[1].as_deref().and_then(entries::id);
         let origins = origins.iter().flatten().filter(|entry| entries::id(entry) == id);
-        let origins = Vec::from_iter(origins.filter_map(|entry| entries::origin(entry)));
+        // Earlier versions take only the ID.
+        let origins = Vec::from_iter(origins.filter_map(|entry| entries::origin(entry)).chain(id.clone()));
         for log in logs {
-            let cut = &self.saved.unflushed[log];
-            // Only the segments tell which streams a cut has. That is too much to read in each backup.
-            if self.blocks.is_backup && known.iter().any(|source| source.time() == cut.range().mint) {
-                continue;
-            }
-            let is_known = |source: BlockId, external: &Labels| {
-                known.contains(&source)
-                    || origins.iter().any(|origin| known.contains(&block_source(origin, cut, external)))
+            let has_block = |external: &Labels| {
+                origins.iter().any(|origin| known.contains(&block_source(origin, log.cut, external)))
             };
-            self.write_blocks(self.backup, &Vec::from_iter(self.saved.objects(log).cloned()), is_known, report).await?;
-        }
-        Ok(())
-    }
-
-    /// Writes the flushed logs of the members as blocks again, if the bucket has lost all blocks of their window.
-    pub(super) async fn flush_again(&self, times: TimeRange, report: &mut Report) -> anyhow::Result<()> {
-        if self.live.flushed.is_empty() || !self.is_own() {
-            return Ok(());
-        }
-        let windows = BTreeSet::from_iter(self.known_sources().await?.iter().map(|source| source.time()));
-        for (log, cut) in &self.live.flushed {
-            if cut.range().overlaps(times) && !windows.contains(&cut.range().mint) {
-                self.write_blocks(self.bucket, &Vec::from_iter(self.live.objects(log).cloned()), |_, _| false, report)
-                    .await?;
+            if reads_all || !log.first_streams(from).await?.iter().all(has_block) {
+                let is_known = |source: BlockId, external: &Labels| known.contains(&source) || has_block(external);
+                self.write_blocks(from, &log.keys, is_known, report).await?;
             }
         }
         Ok(())
@@ -178,8 +204,8 @@ impl Comparison<'_> {
     }
 
     async fn known_sources(&self) -> anyhow::Result<BTreeSet<BlockId>> {
-        let mut known = served_sources(&Inventory::read(self.blocks.live).await?);
-        known.extend(served_sources(&Inventory::read(self.blocks.backup).await?));
+        let mut known = stored_sources(&Inventory::read(self.blocks.live).await?);
+        known.extend(stored_sources(&Inventory::read(self.blocks.backup).await?));
         Ok(known)
     }
 
@@ -223,10 +249,10 @@ fn intact(from: &Bucket, key: &str, content: Option<bytes::Bytes>, report: &mut 
     content
 }
 
-/// Returns the sources of the blocks that a bucket serves.
-fn served_sources(bucket: &Inventory) -> BTreeSet<BlockId> {
-    let served = bucket.described().filter(|(entry, block)| entry.state.is_in_use() && block.is_intact());
-    served.flat_map(|(_, block)| sources(&block.meta)).copied().collect()
+/// Returns the sources of the intact blocks of a bucket. A block with a deletion mark is not lost, and neither is one that was rewritten.
+fn stored_sources(bucket: &Inventory) -> BTreeSet<BlockId> {
+    let intact = bucket.described().filter(|(_, block)| block.is_intact()).map(|(_, block)| &block.meta);
+    intact.flat_map(|meta| sources(meta).iter().copied().chain(former_sources(meta))).collect()
 }
 
 /// Returns those blocks of a backup from lost segments that are `wanted`, and whose samples the bucket lacks.
@@ -235,11 +261,11 @@ pub(in crate::bucket) fn unrestored(
     bucket: &Inventory,
     wanted: impl Fn(BlockId) -> bool,
 ) -> BTreeSet<BlockId> {
-    let served = std::cell::LazyCell::new(|| served_sources(bucket));
+    let stored = std::cell::LazyCell::new(|| stored_sources(bucket));
     let is_unrestored = |block: &&FetchedBlock| {
         block.meta.thanos.as_ref().is_some_and(|thanos| thanos.source.0 == SOURCE)
             && wanted(block.meta.ulid)
-            && !sources(&block.meta).iter().all(|source| served.contains(source))
+            && !sources(&block.meta).iter().all(|source| stored.contains(source))
     };
     backup.blocks.blocks.values().filter(is_unrestored).map(|block| block.meta.ulid).collect()
 }
