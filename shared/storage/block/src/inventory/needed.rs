@@ -50,7 +50,8 @@ struct Member {
     filters: Filters,
     /// For each of its sources, the positions of the blocks that have it. Equal lists occur once.
     holders: BTreeSet<Vec<usize>>,
-    id: BlockId,
+    /// Its newest source. Its own ID is newer if the compactor has merged it from restored blocks.
+    newest: BlockId,
     /// Its newest source that no finer block has.
     newest_coarse: Option<BlockId>,
     /// Whether it is downsampled, and a raw block of its time has not been. Windows cannot be combined exactly with such late samples.
@@ -84,7 +85,7 @@ impl Stream {
                 resolution,
                 filters: Filters::of(meta),
                 holders,
-                id: meta.ulid,
+                newest: sources(meta).iter().max().map_or(meta.ulid, |source| meta.ulid.min(*source)),
                 newest_coarse,
                 lacks_late_samples: resolution > 0 && only_raw.overlaps(meta.range()),
             }
@@ -121,7 +122,7 @@ impl Stream {
             let mut better = holders.iter().filter(|other| is_better(other)).map(|other| &self.0[*other]);
             match (better.clone().find(|other| has_series(other)), better.next()) {
                 // A source that was written after this block may be an import into its times.
-                (Some(whole), _) if own.newest_coarse > Some(whole.id) => {}
+                (Some(whole), _) if own.newest_coarse > Some(whole.newest) => {}
                 (Some(whole), _) => covered.add(whole.range),
                 (None, Some(filtered)) => expired.push(&filtered.filters),
                 (None, None) => lacks_sources = true,
@@ -178,8 +179,10 @@ mod tests {
     #[test]
     fn a_restored_raw_block_does_not_stand_in_for_a_later_import() {
         let with_import = changed(coarse(10, &[1, 2, 9], 5), |meta| meta.max_time = 30);
-        let needs = needs(&[block(2, &[2]), with_import], "job=shop", TimeRange::new(20, 29), RAW);
-        assert_eq!(needs[1].times, TimeRange::new(20, 29));
+        for restored in [block(2, &[2]), block(11, &[2])] {
+            let needs = needs(&[restored, with_import.clone()], "job=shop", TimeRange::new(20, 29), RAW);
+            assert_eq!(needs[1].times, TimeRange::new(20, 29));
+        }
     }
 
     #[test]
