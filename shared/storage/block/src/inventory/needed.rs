@@ -4,6 +4,7 @@
 //! prove nothing. For example, a raw block of an import does not stand in for the downsampled block of the same days.
 
 use super::expired::Filters;
+use super::provenance::DAY;
 use crate::lineage::{former_sources, sources};
 use crate::{BlockId, BlockMeta};
 use farview_model::downsampled::Resolutions;
@@ -54,8 +55,16 @@ struct Member {
     newest: BlockId,
     /// Its newest source that no finer block has.
     newest_coarse: Option<BlockId>,
+    /// The starts of the imported days that no finer block has, in ms.
+    coarse_imports: Vec<i64>,
     /// Whether it is downsampled, and a raw block of its time has not been. Windows cannot be combined exactly with such late samples.
     lacks_late_samples: bool,
+}
+
+/// Returns the starts of the days of imports, in ms. Each day has two sources with that time, which can be older than those around it.
+fn imported_days<'a>(sources: impl Iterator<Item = &'a BlockId>) -> Vec<i64> {
+    let mut seen = BTreeSet::new();
+    sources.map(|source| source.time()).filter(|time| time % DAY == 0 && !seen.insert(*time)).collect()
 }
 
 /// The blocks with the same external labels.
@@ -87,6 +96,7 @@ impl Stream {
                 holders,
                 newest: sources(meta).iter().max().map_or(meta.ulid, |source| meta.ulid.min(*source)),
                 newest_coarse,
+                coarse_imports: imported_days(sources(meta).iter().filter(|_| resolution > 0).filter(is_coarse)),
                 lacks_late_samples: resolution > 0 && only_raw.overlaps(meta.range()),
             }
         };
@@ -123,6 +133,7 @@ impl Stream {
             match (better.clone().find(|other| has_series(other)), better.next()) {
                 // A source that was written after this block may be an import into its times.
                 (Some(whole), _) if own.newest_coarse > Some(whole.newest) => {}
+                (Some(whole), _) if own.coarse_imports.iter().any(|day| whole.range.contains(*day)) => {}
                 (Some(whole), _) => covered.add(whole.range),
                 (None, Some(filtered)) => expired.push(&filtered.filters),
                 (None, None) => lacks_sources = true,
@@ -182,6 +193,25 @@ mod tests {
         for restored in [block(2, &[2]), block(11, &[2])] {
             let needs = needs(&[restored, with_import.clone()], "job=shop", TimeRange::new(20, 29), RAW);
             assert_eq!(needs[1].times, TimeRange::new(20, 29));
+        }
+    }
+
+    #[test]
+    fn a_restored_raw_block_does_not_stand_in_for_an_import_with_older_sources() {
+        let upload = BlockId::from_parts(3 * DAY + 5, 0);
+        let describe = |block, mint: i64, all: Vec<BlockId>| {
+            changed(block, |meta| {
+                meta.ulid = upload;
+                meta.min_time = mint;
+                meta.max_time = 3 * DAY;
+                meta.compaction.sources = all.into();
+            })
+        };
+        for (day, count) in [(DAY, 1), (2 * DAY, 2)] {
+            let with_import = vec![BlockId::from_parts(day, 1), BlockId::from_parts(day, 2), upload];
+            let blocks =
+                [describe(block(1, &[1]), 2 * DAY, vec![upload]), describe(coarse(2, &[1], 5), 0, with_import)];
+            assert_eq!(needs(&blocks, "job=shop", TimeRange::new(2 * DAY, 3 * DAY), RAW).len(), count);
         }
     }
 

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 /// The time of which a receiver makes a block, in ms.
 const WINDOW: i64 = 2 * 3_600_000;
 /// The time of which an import makes a block by default, in ms.
-const DAY: i64 = 12 * WINDOW;
+pub(super) const DAY: i64 = 12 * WINDOW;
 
 /// The extension `farview` in the section `thanos` of `meta.json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
