@@ -923,9 +923,9 @@ fn a_twin_stays_awaited_while_other_agents_begin_that_do_not_reach_its_target() 
 #[test]
 fn an_agent_that_ends_with_its_node_stops_no_rules() {
     let head = Head::new(0);
-    for (replica, last) in [("a", 30), ("b", 50)] {
+    for (replica, scrapes) in [("a", 0..=30), ("b", 0..=50), ("of a new node", 31..=50)] {
         let labels = Labels::from_pairs([(METRIC_NAME, "up"), ("instance", replica), ("job", "node")]);
-        add_labels(&head, replica, &labels, minutes(0..=last), 1.0);
+        add_labels(&head, replica, &labels, minutes(scrapes), 1.0);
     }
     let info = first_sender(&head, 50);
     assert_eq!((info.backlog_after, info.unanswered_since), (None, Some(30 * MINUTE)));

@@ -135,7 +135,7 @@ pub(super) struct Twins<'t, 'a> {
 
 impl<'t, 'a> Twins<'t, 'a> {
     /// Finds the silent replicas that have run beside another one. Any other may only be a predecessor with another name. So may a twin, if as
-    /// many replicas run as in its time.
+    /// many replicas run as in its time, and one of them has taken over any of its targets.
     pub(super) fn of(targets: &'t [Target<'a>]) -> Option<Self> {
         let replicas = replica_times(targets);
         let newest = replicas.values().map(|times| times.maxt).max()?;
@@ -149,12 +149,18 @@ impl<'t, 'a> Twins<'t, 'a> {
                 .count()
         };
         let running_count = running.values().map(with_older).max()?;
+        let names = |replica: &'a Labels| {
+            targets.iter().filter(move |one| one.stream.external() == replica).map(|one| [one.job(), one.instance()])
+        };
+        let scraped = std::cell::LazyCell::new(|| BTreeSet::from_iter(running.keys().copied().flat_map(names)));
         let mut silent = replicas.clone();
         silent.retain(|replica, own| {
             let end = TimeRange::new((own.maxt - MAX_INTERVAL).max(own.mint), own.maxt - MIN_PAUSE);
             let count = replicas.values().filter(|other| other.intersect(end) == end).count();
-            !running.contains_key(replica) && !end.is_empty() && running_count < count
+            let is_replaced = || running_count >= count && names(replica).any(|name| scraped.contains(&name));
+            !running.contains_key(replica) && !end.is_empty() && count > 1 && !is_replaced()
         });
+        drop(scraped);
         let since = silent.values().map(|times| times.maxt).min()?;
         Some(Self { targets, silent, running, since, newest })
     }
