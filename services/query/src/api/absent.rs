@@ -42,5 +42,11 @@ pub(super) async fn gone(State(api): State<Arc<Api>>, params: Params) -> Result<
         Refusal::Configured(_) => ApiError::parameter("address", refusal),
     })?;
     tracing::info!(address, by = params.asker(&api.settings), "endpoint declared gone for good");
-    Ok(response::local(&json!({ "gone": address })))
+    let mut answer = json!({ "gone": address });
+    if api.endpoints.ledger().lacks_members(farview_host::now()) {
+        let text = "no receiver or ruler is available to store the declaration; keep a query service running until one returns";
+        tracing::warn!(address, "{text}");
+        answer["warning"] = text.into();
+    }
+    Ok(response::local(&answer))
 }

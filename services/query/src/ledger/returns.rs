@@ -51,6 +51,14 @@ impl Ledger {
         &self.abandoned
     }
 
+    /// Returns whether receivers or rulers that would store an entry are expected, and none of them is available.
+    pub(crate) fn lacks_members(&self, now: SystemTime) -> bool {
+        let is_member =
+            |record: &Record| matches!(record.role(), Role::Receive | Role::Rule) && record.shards.is_some();
+        !self.present.values().any(|(record, _)| is_member(record))
+            && self.absent.iter().any(|record| is_member(record) && self.is_expected(record, now))
+    }
+
     /// Returns the entries that the endpoint at an address lacks. A query service needs only those whose return it may notice.
     pub(crate) fn unstored_abandoned(&self, address: &str) -> Vec<Abandoned> {
         let Some((_, info)) = self.present.get(address) else { return Vec::new() };

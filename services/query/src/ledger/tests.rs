@@ -1282,6 +1282,9 @@ fn a_ruler_keeps_a_declaration_while_all_query_services_restart() {
     second.wait(HOUR).set("sidecars", [sidecar_from("c:1", "west/a", START - DAY), sidecar("b:1", "east/a")]);
     let times = Vec::from_iter(second.ledger.returned_endpoints().flat_map(|info| info.late_backlogs));
     assert_eq!(times, [TimeRange::new(START - MINUTE, START + 2 * HOUR)]);
+    assert!(!second.ledger.lacks_members(second.now));
+    second.set("rulers", [down("r:1")]);
+    assert!(second.ledger.lacks_members(second.now));
 }
 
 #[test]
