@@ -169,14 +169,18 @@ async fn keep_firing_for_holds_an_alert_that_began_in_a_backlog() {
 }
 
 /// Sends a series for each pair of a metric and a cluster.
-pub(super) async fn push_zeros(url: &str, names: &[(&str, &str)], timestamps: Vec<i64>) {
+pub(crate) async fn push_zeros(url: &str, names: &[(&str, &str)], timestamps: Vec<i64>) {
     let series = names.iter().map(|(metric, cluster)| {
         let labels = Labels::from_pairs([("__name__", metric), ("cluster", cluster)]);
         Series { labels, values: vec![0.0; timestamps.len()], timestamps: timestamps.clone(), ..Series::default() }
     });
+    push(url, &Vec::from_iter(series)).await;
+}
+
+pub(super) async fn push(url: &str, series: &[Series]) {
     let request = farview_integration::process::http().post(format!("{url}/api/v1/receive"));
     let request = request.header("Content-Encoding", "snappy").header("Content-Type", "application/x-protobuf");
-    request.body(Request::new(&Vec::from_iter(series)).body).send().await.unwrap().error_for_status().unwrap();
+    request.body(Request::new(series).body).send().await.unwrap().error_for_status().unwrap();
 }
 
 /// Returns the times of scrapes every 5 seconds.

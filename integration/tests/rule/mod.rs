@@ -14,7 +14,10 @@ mod outages;
 mod reference;
 mod remote_write;
 mod restarts;
+mod silent_agents;
 mod waiting;
+
+pub(crate) use bucket::push_zeros;
 
 use farview_integration::alerts::{Inbox, Received};
 use farview_integration::process::Answer;

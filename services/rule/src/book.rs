@@ -84,6 +84,17 @@ impl GroupEntry {
     }
 }
 
+/// A selector of a rule.
+#[derive(Debug)]
+pub(crate) struct Selector {
+    /// The result of [`selector_text`].
+    pub(crate) text: String,
+    /// Whether it selects a single metric.
+    pub(crate) has_name: bool,
+    /// Its metric, if this ruler records that.
+    pub(crate) recorded: Option<String>,
+}
+
 #[derive(Debug)]
 pub(crate) struct RuleEntry {
     pub(crate) rule: Arc<Rule>,
@@ -100,8 +111,7 @@ pub(crate) struct RuleEntry {
     pub(crate) reach: i64,
     /// Whether it may read results of rules that it does not wait for, such as the alerts of other groups.
     pub(crate) reads_unknown_rules: bool,
-    /// Its selectors, each with its metric if this ruler records that.
-    pub(crate) selectors: Vec<(String, Option<String>)>,
+    pub(crate) selectors: Vec<Selector>,
     /// The time for which its past results decide which alerts fire, in ms: through `for`, and through the ranges of its readers.
     pub(crate) needed_past: i64,
     /// The labels in which a result has to differ from a missing source to be independent of it.
@@ -172,12 +182,12 @@ fn kept_labels(expr: &Expr, rule: &Rule, defaults: &Defaults) -> KeptLabels {
     kept
 }
 
-/// Returns the nodes of a graph to which a path leads from `start`. `edges` has the successors of each node.
-fn reachable(edges: &[Vec<usize>], start: usize) -> HashSet<usize> {
+/// Returns the nodes of a graph to which a path leads from `start`.
+pub(crate) fn reachable<I: Iterator<Item = usize>>(start: usize, successors: impl Fn(usize) -> I) -> HashSet<usize> {
     let mut found = HashSet::new();
     let mut open = vec![start];
     while let Some(node) = open.pop() {
-        open.extend(edges[node].iter().filter(|next| found.insert(**next)));
+        open.extend(successors(node).filter(|next| found.insert(*next)));
     }
     found
 }
@@ -249,7 +259,11 @@ impl Book {
                 *longest = reach.max(*longest);
                 entry.reads_unknown_rules |= matches!(metric, None | Some(ALERTS | ALERTS_FOR_STATE));
                 let recorded = metric.filter(|name| recorders.contains_key(name));
-                entry.selectors.push((selector_text(&selector.matchers), recorded.map(str::to_owned)));
+                entry.selectors.push(Selector {
+                    text: selector_text(&selector.matchers),
+                    has_name: metric.is_some(),
+                    recorded: recorded.map(str::to_owned),
+                });
                 let names_alerts = |one: &Matcher| one.name() == "alertname" && !one.matches("");
                 let candidates = match metric {
                     // Waiting for all alerts would put all groups on one member, and keep an inhibiting alert firing in any outage.
@@ -327,7 +341,7 @@ impl Book {
         }
         for at in 0..self.rules.len() {
             let own = self.groups[self.rules[at].group].rules.clone();
-            let dependents = reachable(&readers, at);
+            let dependents = reachable(at, |rule| readers[rule].iter().copied());
             let mut producers = std::mem::take(&mut self.rules[at].producers);
             let count = producers.len();
             producers

@@ -6,6 +6,7 @@ mod json;
 mod local;
 pub(crate) mod missing_input;
 mod number;
+mod silent_agents;
 
 pub(crate) use local::Local;
 
@@ -20,7 +21,7 @@ use farview_model::Labels;
 use farview_model::number::push_time;
 use farview_rules::Sample;
 use farview_siblings::{Kind, Need};
-use farview_storeapi::{Cause, Notice, attached, notice};
+use farview_storeapi::{Cause, Notice, SenderInfo, attached, notice};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -29,6 +30,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use reqwest::header::HeaderValue;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
+use silent_agents::SilentAgents;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -102,6 +104,8 @@ pub(crate) struct Answer {
     pub(crate) samples: Vec<Sample>,
     /// The missing data. A source for which a replica answers is not missing.
     pub(crate) missing: Vec<MissingInput>,
+    /// The senders with a silent agent. The client moves them to [`Client::silent_agents`].
+    pub(crate) silent_agents: Vec<MissingInput>,
     /// The other warnings and infos.
     pub(crate) notes: Vec<String>,
     pub(crate) is_from_farview: bool,
@@ -128,16 +132,24 @@ impl Answer {
             || matches!(notice.cause, Cause::NothingMatched | Cause::Refused)
             || !matches!(notice.cause, Cause::Missing(_)) && farview_model::rollup::is_about_expiry(&text)
             || text.ends_with(" annotations omitted");
-        if is_note { self.notes.push(text) } else { self.missing.push(MissingInput::new(notice, replica_labels)) }
+        self.add(text, notice, is_note, replica_labels);
     }
 
     /// Adds an info. Only that about a late sender means missing data.
     fn add_info(&mut self, text: String, meaning: Option<&str>, replica_labels: Option<&str>) {
         let mut notice = Notice::info(&text);
         meaning.inspect(|meaning| notice.decode_meaning(meaning));
-        match notice.is_about_delay() {
-            true => self.missing.push(MissingInput::new(notice, replica_labels)),
-            false => self.notes.push(text),
+        let is_note = !notice.is_about_delay();
+        self.add(text, notice, is_note, replica_labels);
+    }
+
+    fn add(&mut self, text: String, notice: Notice, is_note: bool, replica_labels: Option<&str>) {
+        if !is_note {
+            return self.missing.push(MissingInput::new(notice, replica_labels));
+        }
+        self.notes.push(text);
+        if matches!(&notice.cause, Cause::Missing(data) if data.component == SenderInfo::COMPONENT) {
+            self.silent_agents.push(MissingInput::new(notice, replica_labels));
         }
     }
 
@@ -197,6 +209,7 @@ pub(crate) struct Client {
     pub(crate) written: Mutex<BTreeSet<String>>,
     /// The [writers](crate::book::RuleEntry::writer) of its rules.
     pub(crate) writers: Mutex<BTreeSet<u32>>,
+    pub(crate) silent_agents: SilentAgents,
     method: Method,
     only_prometheus_params: bool,
     timeout: Duration,
@@ -228,6 +241,7 @@ impl Client {
             metrics: AtomicU64::new(0),
             written: Mutex::default(),
             writers: Mutex::default(),
+            silent_agents: SilentAgents::default(),
             method: if flags.method == "GET" { Method::GET } else { Method::POST },
             only_prometheus_params: flags.only_prometheus_params,
             timeout: flags.timeout.get(),
@@ -262,6 +276,7 @@ impl Client {
                 && lack.writer().is_none_or(|writer| self.writers.lock().contains(&writer))
         };
         answer.missing.retain(|lack| !lack.is_of_replica(&self.ruler) && !is_own(lack));
+        self.silent_agents.add(std::mem::take(&mut answer.silent_agents));
         if let Some(text) = answer.expiry().filter(|_| query.kind != "restore") {
             if self.expiry_notice().is_none() {
                 tracing::warn!(warning = text, "a rule reads further back than the retention");

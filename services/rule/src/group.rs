@@ -10,6 +10,7 @@
 
 mod catch_up;
 mod edits;
+mod evaluation;
 mod held;
 mod inputs;
 mod offset;
@@ -21,6 +22,7 @@ mod resume;
 mod rule;
 mod scope;
 mod sent;
+mod unanswered;
 mod visibility;
 
 pub(crate) use inputs::affected;

@@ -9,6 +9,7 @@
 //!
 //! The invariant: each result of a time up to the cursor is either stored or in a gap. It leaves the gap with complete data, or when it is too old.
 
+use super::evaluation::evaluate;
 use super::inputs;
 use super::rule::RuleRun;
 use super::scope::Scope;
@@ -281,7 +282,7 @@ impl RuleRun {
             }
             let cx = scope.context(time);
             let output = match answer {
-                Ok(answer) => Self::evaluate(&mut state, scope, time, answer.samples, &mut affected).await.ok(),
+                Ok(answer) => evaluate(&mut state, scope, self.number, time, answer.samples, &mut affected).await.ok(),
                 Err(_) => None,
             };
             let mut samples = output.filter(|_| time >= first).unwrap_or_default().samples;

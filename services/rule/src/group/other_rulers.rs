@@ -5,12 +5,8 @@ use super::scope::Scope;
 use crate::book::RuleEntry;
 use crate::client::Query;
 use crate::client::missing_input::{BUCKET, MissingInput};
-use crate::clock::duration;
 use farview_rules::{AffectedResults, Sample};
 use tokio::time::timeout;
-
-/// A rule waits for the other rulers for half of its interval, or for this time if that is longer. In ms.
-const MIN_WAIT: i64 = 5_000;
 
 /// Returns the selectors for which another ruler may have results that an answer lacks.
 pub(super) fn selectors(entry: &RuleEntry, lacks: &[MissingInput]) -> Vec<String> {
@@ -18,8 +14,8 @@ pub(super) fn selectors(entry: &RuleEntry, lacks: &[MissingInput]) -> Vec<String
         Some(name) => lack.waiting_metric() == Some(name),
         None => lack.waiting_metric().is_some() || &*lack.pattern.source == BUCKET,
     };
-    let wanted = entry.selectors.iter().filter(|(_, recorded)| lacks.iter().any(|lack| may_have_more(recorded, lack)));
-    wanted.map(|(text, _)| text.clone()).collect()
+    let wanted = entry.selectors.iter().filter(|one| lacks.iter().any(|lack| may_have_more(&one.recorded, lack)));
+    wanted.map(|one| one.text.clone()).collect()
 }
 
 /// Repeats the query of a rule for the time `t` with these results. Only the `affected` samples are replaced, because the others get stored.
@@ -37,8 +33,7 @@ pub(super) async fn update(
         unstored: selectors,
         ..Query::instant("rule", &entry.rule.expr, t - scope.group().query_offset)
     };
-    let limit = duration((scope.group().schedule.interval / 2).max(MIN_WAIT));
-    if let Ok(Ok(answer)) = timeout(limit, scope.shared.client.query(query)).await
+    if let Ok(Ok(answer)) = timeout(scope.time_for_second_query(), scope.shared.client.query(query)).await
         && answer.has_used_attached
     {
         samples.retain(|sample| !affected.affects(&sample.labels));

@@ -7,6 +7,7 @@
 //! An alert does not end while its data are missing. So if pushed samples ended at 12:00, the evaluation begins an hour before that.
 
 use super::catch_up::MAX_STEPS;
+use super::evaluation::evaluate;
 use super::inputs;
 use super::rule::{Rebuild, RuleRun};
 use super::scope::Scope;
@@ -100,7 +101,7 @@ impl RuleRun {
                 self.affected_by(scope, &Vec::from_iter(rebuild.outages.iter().filter(has_begun).cloned()));
             // The annotations come from the next evaluation, but the labels tell which alert it is.
             let output = match self.state.rule().has_label_queries() {
-                true => Self::evaluate(&mut rebuild.state, scope, time, answer.samples, &mut affected).await,
+                true => evaluate(&mut rebuild.state, scope, self.number, time, answer.samples, &mut affected).await,
                 false => rebuild
                     .state
                     .evaluate_partly(&scope.context(time), answer.samples, &affected, &mut |_| Ok(Vec::new())),

@@ -1,6 +1,7 @@
 //! Continues a rule where another process has left it, and stores what the next one needs for that.
 
 use super::catch_up::MAX_STEPS;
+use super::evaluation::evaluate;
 use super::inputs;
 use super::rule::{MAX_IN_ORDER, RuleRun};
 use super::scope::Scope;
@@ -233,7 +234,7 @@ impl RuleRun {
             else {
                 break;
             };
-            drop(Self::evaluate(&mut then, scope, time, answer.samples, &mut AffectedResults::default()).await);
+            drop(evaluate(&mut then, scope, self.number, time, answer.samples, &mut AffectedResults::default()).await);
             match rule.alerting {
                 None => self.state.add_series(then.series().iter().cloned()),
                 Some(_) => self.state.refresh(&then),

@@ -1,5 +1,6 @@
 //! One rule of a running group, and its evaluation for the current time.
 
+use super::evaluation::evaluate;
 use super::inputs::{self, Inputs, LOOKBACK};
 use super::other_rulers;
 use super::scope::Scope;
@@ -17,9 +18,8 @@ use crate::results::old_series::OldSeries;
 use crate::status::gaps::{Gap, Gaps};
 use crate::status::{Attempt, Health, Incomplete, RuleStatus, Visible};
 use farview_model::{Labels, TimeRange, is_stale_nan};
-use farview_rules::{AffectedResults, EvalError, Output, Rule, RuleState, Sample, Strategy};
+use farview_rules::{AffectedResults, Output, Rule, RuleState, Sample, Strategy};
 use parking_lot::Mutex;
-use std::cell::OnceCell;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -381,52 +381,6 @@ impl RuleRun {
         }
     }
 
-    /// Applies the result of the query to `state`. If the query in a label lacks data, all results become `affected`.
-    pub(super) async fn evaluate(
-        state: &mut RuleState,
-        scope: &Scope,
-        t: i64,
-        samples: Vec<Sample>,
-        affected: &mut AffectedResults,
-    ) -> Result<Output, EvalError> {
-        if samples.is_empty() || !state.rule().has_template_queries() {
-            return state.evaluate_partly(&scope.context(t), samples, affected, &mut |_| Ok(Vec::new()));
-        }
-        let (shared, board, number) = (Arc::clone(&scope.shared), Arc::clone(&scope.board), scope.number);
-        let mut copy = state.clone();
-        let by_query = affected.clone();
-        let runtime = tokio::runtime::Handle::current();
-        let evaluate = move || {
-            let context = shared.context(&board.book.groups[number], t);
-            let missing = OnceCell::new();
-            let mut query = |text: &str| {
-                let answer = runtime.block_on(shared.client.query(Query::instant("template", text, t)));
-                let source = match &answer {
-                    Ok(answer) => answer.missing.first().map(|lack| Arc::clone(&lack.pattern.source)),
-                    Err(Failure::Unavailable(_)) => Some(QUERY_SERVICE.into()),
-                    Err(Failure::Rejected(_)) => None,
-                };
-                if let Some(source) = source {
-                    missing.get_or_init(|| source);
-                }
-                answer.map(|answer| answer.samples).map_err(|failure| failure.to_string())
-            };
-            let before = copy.rule().has_label_queries().then(|| (copy.clone(), samples.clone()));
-            let output = copy.evaluate_partly(&context, samples, &by_query, &mut query);
-            // Without its data, a label can get another value. The alert with the right one must not end.
-            match before.zip(missing.get()).filter(|_| board.book.groups[number].strategy != Strategy::Warn) {
-                Some(((mut state, samples), source)) => {
-                    let affected = by_query.union(&AffectedResults::total(source));
-                    (state.evaluate_partly(&context, samples, &affected, &mut query), state, affected)
-                }
-                None => (output, copy, by_query),
-            }
-        };
-        let output;
-        (output, *state, *affected) = farview_host::blocking(evaluate).await;
-        output
-    }
-
     /// Evaluates the rule with the result of its query, and moves the cursor to `t`. Returns the number of samples.
     pub(super) async fn apply(
         &mut self,
@@ -452,7 +406,7 @@ impl RuleRun {
         let affected = &self.deferred(scope, t, affected);
         let mut with_labels = affected.clone();
         let output = match result {
-            Ok(samples) => Self::evaluate(&mut self.state, scope, t, samples, &mut with_labels)
+            Ok(samples) => evaluate(&mut self.state, scope, self.number, t, samples, &mut with_labels)
                 .await
                 .map_err(|error| error.to_string()),
             Err(error) => Err(error),

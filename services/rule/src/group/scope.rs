@@ -3,6 +3,7 @@
 use super::overlap::Overlap;
 use crate::book::GroupEntry;
 use crate::client::Client;
+use crate::clock::duration;
 use crate::metrics::{GroupMetrics, Metrics};
 use crate::notifier::Notifier;
 use crate::results::checkpoint::Checkpoint;
@@ -14,7 +15,11 @@ use farview_promql::engine::Engine;
 use farview_rules::{Context, Restore, Sample};
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Semaphore;
+
+/// The minimum of [`Scope::time_for_second_query`], in ms.
+const MIN_WAIT: i64 = 5_000;
 
 /// The clients and settings that all groups share.
 pub(crate) struct Shared {
@@ -72,6 +77,11 @@ pub(crate) struct Scope {
 impl Scope {
     pub(super) fn resend_period(&self) -> i64 {
         self.shared.resend_period(self.group())
+    }
+
+    /// Returns how long a rule waits for a query that only refines its result.
+    pub(super) fn time_for_second_query(&self) -> Duration {
+        duration((self.group().schedule.interval / 2).max(MIN_WAIT))
     }
 
     pub(super) fn group(&self) -> &GroupEntry {

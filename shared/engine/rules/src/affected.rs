@@ -15,7 +15,8 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    fn matches(&self, result: &Labels) -> bool {
+    /// Returns whether it includes a result.
+    pub fn matches(&self, result: &Labels) -> bool {
         self.labels.iter().all(|(name, value)| result.get(name).map_or(!self.is_exact, |own| own == value))
     }
 }

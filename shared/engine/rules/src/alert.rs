@@ -2,8 +2,9 @@
 
 use crate::{Alerting, Context, Rule, Sample};
 use farview_model::rules::AlertState;
-use farview_model::{Labels, LabelsBuilder, METRIC_NAME};
+use farview_model::{Labels, LabelsBuilder, METRIC_NAME, TimeRange};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The series that shows pending and firing alerts.
 pub const ALERTS: &str = "ALERTS";
@@ -46,6 +47,8 @@ pub struct Alert {
     pub resolved_at: Option<i64>,
     /// The time since which the alert only fires because of `keep_firing_for`.
     pub keep_firing_since: Option<i64>,
+    /// If it goes on because some of its series have stopped: their source, and the first and last time at which they were found missing.
+    pub unanswered: Option<(Arc<str>, TimeRange)>,
     last_sent_at: Option<i64>,
     /// Whether the labels are from a stored series or another expression, and may differ in the external ones.
     pub(crate) is_restored: bool,
@@ -81,6 +84,7 @@ impl Alert {
             fired_at,
             resolved_at,
             keep_firing_since,
+            unanswered: None,
             last_sent_at,
             is_restored,
             is_uncertain: false,
@@ -103,6 +107,7 @@ impl Alert {
     /// The condition holds at `t`.
     pub(crate) fn holds(&mut self, rule: &Alerting, t: i64) {
         self.keep_firing_since = None;
+        self.unanswered = None;
         match (self.state, t - self.active_at >= rule.hold) {
             (AlertState::Pending, true) => (self.state, self.fired_at) = (AlertState::Firing, Some(t)),
             // A reload has made `for` longer.

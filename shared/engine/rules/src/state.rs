@@ -98,6 +98,11 @@ impl RuleState {
         self.alerts.values().filter(|alert| alert.is_active())
     }
 
+    /// Like [`Self::alerts`]. The caller must not change their labels.
+    pub fn alerts_mut(&mut self) -> impl Iterator<Item = &mut Alert> {
+        self.alerts.values_mut().filter(|alert| alert.is_active())
+    }
+
     /// Returns an alert if it is firing, or was resolved at or after a time in ms. Resolved alerts are forgotten after a while.
     pub fn fired_since(&self, labels: &Labels, time: i64) -> Option<&Alert> {
         let alert = self.alerts.get(labels).filter(|alert| alert.fired_at.is_some());

@@ -1,0 +1,172 @@
+//! Keeps the firing alerts whose series only a silent agent may still have.
+//!
+//! Rules go on while one agent of a sender is silent, because the others answer for it. But they may lack one of its targets or metrics, or
+//! fail to reach a target. Waiting for these would stop the rules of a cluster whenever a node with an agent is removed. So the ruler looks for
+//! such series only when an alert is about to end, and keeps only that alert.
+//!
+//! For example, each node has an agent, and `DiskFull` fires for the node `a`. That node is cut off at 12:00, and its series stop without stale
+//! markers. At 12:05 they leave the lookback. The alert goes on until they resume, or until answers no longer mention the agent.
+//!
+//! The invariant: beside a silent agent, an alert ends only if each series that it has read has a newer sample, or was ended by a running
+//! agent for another reason than a failed scrape.
+
+use super::inputs::LOOKBACK;
+use super::scope::Scope;
+use crate::book::{RuleEntry, reachable, selector_text};
+use crate::client::{Query, seconds};
+use farview_model::rules::AlertState;
+use farview_model::{Labels, Matcher, TimeRange};
+use farview_rules::{AffectedResults, Alert, Pattern, RuleState, Strategy};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::time::timeout;
+
+/// Age from which a sample may be the last one of a silent agent, in ms. With a longer scrape interval, an alert ends with the next scrape.
+const OVERDUE_AFTER: i64 = 30_000;
+/// Maximum time from the announced beginning of a silence to the last scrape of its agent, in ms.
+const LAST_SCRAPE_WITHIN: i64 = 3 * 60_000;
+/// Maximum time for which an alert is kept after its series have resumed, in ms. Rates need two samples, and recorded series an evaluation.
+const MAX_GRACE: i64 = 2 * 60_000;
+
+/// Returns whether [`keep`] has to check the next evaluation of a rule.
+pub(super) fn may_apply(state: &RuleState, scope: &Scope) -> bool {
+    scope.group().strategy != Strategy::Warn
+        && state.state() == AlertState::Firing
+        && (state.alerts().any(|alert| alert.unanswered.is_some())
+            || !scope.shared.client.silent_agents.senders().is_empty())
+}
+
+/// Returns the alerts that the evaluation of the rule `number` for the time `t` must not end, and marks them in the state `before`.
+pub(super) async fn keep(
+    before: &mut RuleState,
+    after: &RuleState,
+    scope: &Scope,
+    number: usize,
+    t: i64,
+) -> AffectedResults {
+    let has_ended =
+        |alert: &&mut Alert| alert.state == AlertState::Firing && after.fired_since(&alert.labels, i64::MAX).is_none();
+    let mut ending = Vec::from_iter(before.alerts_mut().filter(has_ended));
+    let rules = Rules::behind(scope, number);
+    let offset = scope.group().query_offset;
+    let first_end = |alert: &Alert| alert.unanswered.as_ref().map_or(t, |(_, times)| times.mint.min(t));
+    for (sender, since) in scope.shared.client.silent_agents.senders() {
+        // A series counts if it has stopped while the condition of the alert was true.
+        let times =
+            |alert: &Alert| TimeRange::new((alert.active_at - offset).max(since - LOOKBACK), first_end(alert) - offset);
+        let of_sender = rules.results_of(&sender.labels, &sender);
+        let alerts = Vec::from_iter(
+            ending.iter_mut().filter(|alert| of_sender.matches(&alert.labels) && !times(alert).is_empty()),
+        );
+        let Some(from) = alerts.iter().map(|alert| times(alert).mint).min() else { continue };
+        let is_common = |name: &str| alerts.iter().all(|alert| alert.labels.get(name) == alerts[0].labels.get(name));
+        let common = alerts[0].labels.only(|name| name != "alertname" && rules.keeps(name) && is_common(name));
+        let search = Search {
+            sender: &sender,
+            since,
+            labels: common.with(&sender.labels),
+            times: TimeRange::new(from, t - offset),
+        };
+        let found = timeout(scope.time_for_second_query(), search.run(scope, &rules)).await.ok().flatten();
+        for alert in alerts {
+            let is_input = |(results, stops): (&Pattern, &Vec<i64>)| {
+                results.matches(&alert.labels) && stops.iter().any(|time| times(alert).contains(*time))
+            };
+            if found.as_ref().is_none_or(|found| found.iter().any(is_input)) {
+                alert.unanswered = Some((Arc::clone(&sender.source), TimeRange::new(first_end(alert), t)));
+            }
+        }
+    }
+    let kept = |alert: &mut Alert| {
+        let (source, times) = alert.unanswered.clone()?;
+        let grace = (times.maxt - times.mint).min(MAX_GRACE);
+        (t <= times.maxt + grace).then(|| Pattern { labels: alert.labels.clone(), is_exact: true, source })
+    };
+    ending.into_iter().filter_map(kept).collect()
+}
+
+/// An alerting rule, and the rules whose results it reads directly or through others.
+struct Rules<'a>(Vec<&'a RuleEntry>);
+
+impl<'a> Rules<'a> {
+    fn behind(scope: &'a Scope, number: usize) -> Self {
+        let all = &scope.board.book.rules;
+        let inputs = |at: usize| all[at].producers.iter().chain(&all[at].followers).map(|input| *input as usize);
+        Self(reachable(number, inputs).into_iter().chain([number]).map(|at| &all[at]).collect())
+    }
+
+    fn keeps(&self, label: &str) -> bool {
+        self.0.iter().all(|entry| entry.kept.keeps(label))
+    }
+
+    /// Returns the alerts that may depend on series with these labels.
+    fn results_of(&self, labels: &Labels, sender: &Pattern) -> Pattern {
+        Pattern { labels: labels.only(|name| self.keeps(name)), ..sender.clone() }
+    }
+
+    /// Returns the selectors of scraped series. `up` stands for those of several metrics, which `timestamp` does not accept.
+    fn selectors(&self) -> BTreeSet<&'a str> {
+        let scraped = self.0.iter().flat_map(|entry| &entry.selectors).filter(|one| one.recorded.is_none());
+        scraped.map(|one| if one.has_name { one.text.as_str() } else { UP }).collect()
+    }
+}
+
+const UP: &str = r#"{__name__="up"}"#;
+
+/// Returns a selector that also requires these labels.
+fn narrowed(selector: &str, labels: &Labels) -> String {
+    let required = selector_text(&Vec::from_iter(labels.iter().map(|(name, value)| Matcher::equal(name, value))));
+    format!("{},{}", &selector[..selector.len() - 1], &required[1..])
+}
+
+/// A search for the series of a sender for which no running agent answers. Times are in ms.
+struct Search<'a> {
+    sender: &'a Pattern,
+    /// The beginning of the silence.
+    since: i64,
+    /// The labels of the wanted series.
+    labels: Labels,
+    /// The times at which they may have stopped, up to that of the query.
+    times: TimeRange,
+}
+
+impl Search<'_> {
+    /// Returns the alerts that these series affect, with the times at which the series have stopped. Returns `None` if that is unknown.
+    async fn run(&self, scope: &Scope, rules: &Rules<'_>) -> Option<BTreeMap<Pattern, Vec<i64>>> {
+        let mut found: BTreeMap<Pattern, Vec<i64>> = BTreeMap::new();
+        let lookback = self.times.maxt - self.times.mint + 2 * OVERDUE_AFTER;
+        for selector in rules.selectors() {
+            let text = self.query(selector, lookback);
+            let query =
+                Query { lookback, resolution: Some(0), ..Query::instant("silent_agent", &text, self.times.maxt) };
+            let answer = scope.shared.client.query(query).await;
+            let answer = answer
+                .inspect_err(|error| tracing::warn!(%error, "cannot search for the series of a silent agent"))
+                .ok()?;
+            for sample in answer.samples {
+                found
+                    .entry(rules.results_of(&sample.labels, self.sender))
+                    .or_default()
+                    .push((sample.value * 1_000.0) as i64);
+            }
+        }
+        Some(found)
+    }
+
+    /// Returns a query for the time at which each series has stopped. With its long `lookback`, only a stale marker hides a series.
+    fn query(&self, selector: &str, lookback: i64) -> String {
+        let series = narrowed(selector, &self.labels);
+        let up = narrowed(UP, &self.sender.labels);
+        let overdue = seconds(self.times.maxt - OVERDUE_AFTER);
+        let last_scrape = seconds(self.since + LAST_SCRAPE_WITHIN);
+        let margin = seconds(OVERDUE_AFTER);
+        // Series with their own timestamps end without stale markers too. So they must have stopped with the agent or with their target.
+        let stopped = format!("timestamp({series}) < {overdue}");
+        let silent =
+            format!("{stopped} < {last_scrape} or {stopped} and on (job, instance) timestamp({up}) < {overdue}");
+        let last_success =
+            format!("max by (job, instance) (max_over_time(timestamp({up} == 1)[{lookback}ms:15s]) and {up} == 0)");
+        let ended = format!("present_over_time({series}[{lookback}ms]) unless timestamp({series}) >= {overdue}");
+        format!("({silent}) + {margin} or ({ended}) * on (job, instance) group_left {last_success}")
+    }
+}
