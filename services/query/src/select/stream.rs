@@ -8,7 +8,7 @@ use crate::request::QueryRun;
 use farview_model::{ErrorKind, Labels, Slots};
 use farview_series::ChunkSeries;
 use farview_series::merge::without_labels;
-use farview_storeapi::{Cause, DecodedFrame, Frame, Notice, Role, SelectRequest, StoreClient, StoreError};
+use farview_storeapi::{Cause, DecodedFrame, Frame, Notice, QueryHints, Role, SelectRequest, StoreClient, StoreError};
 use futures::{Stream, StreamExt};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -153,11 +153,12 @@ impl EndpointTask {
             next =
                 tokio::time::timeout(timing.gap, frames.next()).await.map_err(|_| timing.gap_error())?.transpose()?;
         }
-        let func = self.request.hints.as_ref().map_or("", |hints| &hints.func);
-        if tagger.has_hidden_senders && matches!(func, "sum_over_time" | "count_over_time") {
-            self.run.add_info(Notice::info(format!(
-                "the label \"replica\" of Thanos' receivers overrides that of their senders, so {func} can count a scrape of both senders"
-            )));
+        let shows_each_sample =
+            |hints: &QueryHints| hints.range > 0 && matches!(&*hints.func, "" | "sum_over_time" | "count_over_time");
+        if tagger.has_hidden_senders && self.request.hints.as_ref().is_some_and(shows_each_sample) {
+            self.run.add_info(Notice::info(
+                "the label \"replica\" of Thanos' receivers overrides that of their senders, so a range can have the same scrape of both senders",
+            ));
         }
         if strip_locally {
             let series = without_labels(stripped, &self.request.without_replica_labels);

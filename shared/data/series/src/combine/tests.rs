@@ -855,6 +855,28 @@ fn windows_that_receivers_of_thanos_and_farview_have_divided_are_uncertain() {
 }
 
 #[test]
+fn a_total_of_two_replicas_is_uncertain_if_it_may_lack_a_scrape_or_have_one_twice() {
+    let windows = |pod: &str, offset: i64, scrapes: [std::ops::Range<i64>; 2]| {
+        let all = samples(&Vec::from_iter(scrapes.into_iter().flatten().map(|scrape| (scrape * 30 + offset, 1.0))));
+        let source = pushed(Some(&[("pod", pod)]), 0..1).source.unwrap();
+        let source =
+            Some(Arc::new(Source { resolution: 300_000, is_of_thanos_receiver: false, ..Source::clone(&source) }));
+        let chunks = crate::downsample::downsample_raw(&all, 300_000).unwrap();
+        Vec::from_iter(chunks.into_iter().map(|chunk| AggrChunk { source: source.clone(), ..chunk }))
+    };
+    for (a, b, is_exact) in [
+        ([3..32, 34..78], [3..35, 37..78], false),
+        ([3..32, 34..78], [3..45, 47..78], true),
+        ([3..35, 0..0], [34..78, 0..0], false),
+        ([3..35, 0..0], [35..78, 0..0], true),
+    ] {
+        let counts = read([windows("a", 0, a), windows("b", 4, b.clone())].concat(), "count_over_time");
+        assert_eq!(counts.values.iter().sum::<f64>() == 75.0, is_exact, "{b:?}");
+        assert_eq!(counts.windows.iter().any(|window| window.is_uncertain), !is_exact, "{b:?}");
+    }
+}
+
+#[test]
 fn a_window_in_which_all_receivers_of_thanos_lack_samples_is_uncertain() {
     let windows = |pod: &str, gap: std::ops::Range<i64>| {
         let scrapes = (3..80).filter(|scrape| !gap.contains(scrape));

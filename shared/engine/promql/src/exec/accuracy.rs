@@ -39,7 +39,7 @@ impl ResolutionCheck {
         if is_of_counter && uncertain.is_some_and(|window| window.has_deltas) {
             to.warn(*span, format!("{func} may be too low where late deltas overlap a window of downsampled data"));
         } else if uncertain.is_some() && (adds_samples || is_of_counter) {
-            let cause = "late samples, or those of another receiver, overlap a window of downsampled data";
+            let cause = "late samples, or those of another replica or receiver, overlap a window of downsampled data";
             to.info(*span, format!("{func} is an estimate where {cause}"));
         }
         // These functions treat NaN in the same way in all resolutions.

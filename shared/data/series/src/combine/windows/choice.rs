@@ -88,8 +88,9 @@ impl Choice {
         } else if count(&best) < full || full == 0.0 || has_repeated_replica(sources, finer, coarse) {
             add_late(sources, finer, coarse, full, &mut best);
         }
-        best.iter_mut().for_each(|piece| piece.is_uncertain |= has_merged_shares);
         best.sort_by_key(|piece| piece.span.maxt);
+        let is_uncertain = has_merged_shares || may_differ_from_raw(sources, [finer, coarse], &best, full);
+        best.iter_mut().for_each(|piece| piece.is_uncertain |= is_uncertain);
         self.pieces.append(&mut best);
     }
 }
@@ -135,16 +136,52 @@ fn may_have_merged_shares(sources: &Sources<'_>, coarse: &[Piece]) -> bool {
 /// series are incomplete for another reason.
 fn may_have_different_gaps(sources: &Sources<'_>, coarse: &[Piece]) -> bool {
     let of_thanos = || coarse.iter().filter(|piece| sources.tracks[piece.track].is_of_thanos_receiver);
-    let is_at_end = |piece: &Piece| {
-        let all = &sources.tracks[piece.track].pieces;
-        [all.first(), all.last()].into_iter().flatten().any(|end| end.at == piece.at)
-    };
     let may_differ = |a: &Piece, b: &Piece| {
         let is_equal = a.span == b.span && is_copy(sources, &[*a], &[*b]);
-        a.track != b.track && a.span.overlaps(b.span) && !(is_equal && is_at_end(a))
+        a.track != b.track && a.span.overlaps(b.span) && !(is_equal && is_at_end(sources, a))
     };
     matches!(sources.reading, Reading::Count | Reading::Sum)
         && of_thanos().any(|a| of_thanos().any(|b| may_differ(a, b)))
+}
+
+/// Returns whether a piece is the first or the last one of its track.
+fn is_at_end(sources: &Sources<'_>, piece: &Piece) -> bool {
+    let all = &sources.tracks[piece.track].pieces;
+    [all.first(), all.last()].into_iter().flatten().any(|end| end.at == piece.at)
+}
+
+/// Returns whether the total of the `chosen` pieces of a window may differ from that of the merged raw samples of several replicas. An omitted
+/// replica may have scrapes that they lack, or they may have the same scrape of two replicas.
+fn may_differ_from_raw(sources: &Sources<'_>, [finer, coarse]: [&[Piece]; 2], chosen: &[Piece], full: f64) -> bool {
+    if !matches!(sources.reading, Reading::Count | Reading::Sum) || full == 0.0 {
+        return false;
+    }
+    let are_replicas = |a: &Piece, b: &Piece| a.track != b.track && !is_one_stream(sources, [a.track, b.track]);
+    let interval = sources.tracks[coarse[0].track].resolution as f64 / full;
+    let is_repeated = |[a, b]: &[Piece; 2]| {
+        let is_seam = a.span.maxt != window_at(a.span.maxt, FIVE_MINUTES).maxt;
+        are_replicas(a, b)
+            && is_seam
+            && a.count * b.count > 0.0
+            && (b.span.mint.abs_diff(a.span.maxt) as f64) < interval / 2.0
+    };
+    let may_fill = |taken: &Piece| {
+        // If most windows have gaps, their usual count is too low.
+        let has_fuller = || {
+            let all = &sources.tracks[taken.track].pieces;
+            let at = all.partition_point(|piece| piece.at < taken.at);
+            all[at.saturating_sub(2)..].iter().take(5).any(|near| near.count > taken.count)
+        };
+        let has_other_gap = |other: &Piece| {
+            (taken.count < taken.full || other.count < other.full && has_fuller())
+                && other.count > 0.0
+                && other.span.overlaps(taken.span)
+                && are_replicas(taken, other)
+        };
+        // The windows at an end of a series are incomplete without any gap.
+        taken.track != RAW && !is_at_end(sources, taken) && finer.iter().chain(coarse).any(has_other_gap)
+    };
+    chosen.array_windows().any(is_repeated) || chosen.iter().any(may_fill)
 }
 
 /// Returns `seed` and all other pieces that can be added without an overlap.
