@@ -41,6 +41,7 @@ mod labels {
     pub(crate) mod not_replicas;
     pub(crate) mod pushed_replicas;
     pub(crate) mod shared_name;
+    pub(crate) mod tenant_label;
     pub(crate) mod twin_senders;
     pub(crate) mod two_ways;
     pub(crate) mod unknown_replica;
@@ -133,6 +134,7 @@ pub const CHECKS: &[Check] = &[
     labels::pushed_replicas::CHECK,
     labels::twin_senders::CHECK,
     labels::two_ways::CHECK,
+    labels::tenant_label::CHECK,
     discovery::cycle::CHECK,
     prometheus::rare_scrapes::CHECK,
     bucket::ended::CHECK,

@@ -224,3 +224,25 @@ fn a_receiver_in_the_manifests_of_thanos_needs_a_store_and_a_known_label() {
         assert_eq!(found, [1, expected]);
     }
 }
+
+#[test]
+fn a_query_service_with_tenants_needs_the_tenant_label_of_its_receivers() {
+    let flags = |all: &[(&str, &str)]| all.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+    for (enforces, label, expected) in
+        [("true", "tenant_id", true), ("true", "team", false), ("false", "tenant_id", false)]
+    {
+        let receiver = Service { flags: flags(&[("receive.tenant-label-name", "team")]), ..service("receive") };
+        let endpoints = vec![Endpoint { service: Some(receiver.id.clone()), ..Endpoint::default() }];
+        let query = Service {
+            flags: flags(&[("query.enforce-tenancy", enforces), ("query.tenant-label-name", label)]),
+            query: Some(Query { endpoints, ..Query::default() }),
+            ..service("query")
+        };
+        let report = Report { received: NOW, sent: NOW, services: vec![query, receiver] };
+        assert_eq!(
+            diagnose(&report).findings.iter().any(|one| one.check == "tenant-label"),
+            expected,
+            "{enforces} {label}"
+        );
+    }
+}
