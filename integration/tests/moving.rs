@@ -208,6 +208,32 @@ async fn a_backup_has_the_blocks_and_the_journal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backup_notices_the_lost_block_of_a_tenant_that_has_begun_later_than_its_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let bucket = dir.path().join("bucket");
+    let backup = format!("--objstore-backup.config={}", folder_bucket(&dir.path().join("backup")));
+    let (all, url) =
+        start_all(dir.path(), &["--no-farview.compaction", "--receive.split-tenant-label-name=cluster"]).await;
+    let time = now() - 60_000;
+    for tenant in ["first", "second"] {
+        crate::rule::push_zeros(&url, &[("m", tenant)], vec![time]).await;
+    }
+    assert!(tools(&bucket, &["bucket", "backup", &backup]).await.0);
+    flush(&all.url()).await;
+    drop(all);
+    let of_second = || {
+        blocks(&bucket)
+            .into_iter()
+            .find(|block| std::fs::read_to_string(block.join("meta.json")).unwrap().contains("second"))
+    };
+    std::fs::remove_dir_all(of_second().unwrap()).unwrap();
+    let (is_done, said) = tools(&bucket, &["bucket", "backup", &backup]).await;
+    assert!(!is_done && said.contains("1 lost samples"), "{said}");
+    let (is_done, said) = tools(&bucket, &["bucket", "restore", &backup]).await;
+    assert!(is_done && of_second().is_some() && blocks(&bucket).len() == 2, "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_fails_without_the_bucket_of_the_journal() {
     let dir = tempfile::tempdir().unwrap();
     let [old, new] = ["old", "new"].map(|name| dir.path().join(name));

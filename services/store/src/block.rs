@@ -10,6 +10,7 @@ use crate::metrics::ReadMetrics;
 use crate::pieces::{Pieces, Source};
 use bytes::Bytes;
 use farview_block::{BlockId, BlockMeta, BlockObjects, FetchedBlock, MetricSet, Provenance};
+use farview_model::time::BLOCK_DURATION;
 use farview_model::{ExternalLabels, METRIC_NAME, TimeRange};
 use farview_objstore::{Bucket, Purpose};
 use parking_lot::Mutex;
@@ -186,8 +187,7 @@ impl Block {
     /// Returns whether a compactor has merged the series of several replicas into this block. In that case it has more source blocks of two
     /// hours than fit into its time range.
     pub(crate) fn has_merged_replicas(&self) -> bool {
-        const TWO_HOURS: i64 = 2 * 3_600_000;
-        let room = (self.range.maxt - self.range.mint) / TWO_HOURS + 2;
+        let room = (self.range.maxt - self.range.mint) / BLOCK_DURATION + 2;
         self.meta.compaction.sources.len() as i64 * 4 > room * 5
     }
 

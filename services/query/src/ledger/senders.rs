@@ -9,7 +9,7 @@
 //! target. With 20 targets and an interval of a minute, one of them is due every three seconds.
 
 use super::{EndpointCriteria, Ledger, Missing};
-use farview_model::time::{rfc3339_seconds, unix_millis};
+use farview_model::time::{IN_MEMORY_FOR, rfc3339_seconds, unix_millis};
 use farview_model::{Labels, METRIC_NAME, TimeRange, TimeSet};
 use farview_storeapi::{Abandoned, SenderInfo};
 use serde::{Deserialize, Serialize};
@@ -24,8 +24,6 @@ const CAUGHT_UP_AT: i64 = 15_000;
 const UNUSUAL_BY: i64 = 10_000;
 /// Time after which a silent sender is forgotten, in ms. By default, rulers make up missed evaluations for this time.
 const EXPECTED_FOR: i64 = 36 * 3_600_000;
-/// Delay of a sender up to which the receivers have all series that have stopped with it, in ms.
-const IN_MEMORY_FOR: i64 = 45 * 60_000;
 /// Maximum time by which the last scrape of a sender can turn out to be earlier, in ms.
 const MAX_CORRECTION: i64 = 3 * 60_000;
 /// A name that only a selector for all metrics matches.

@@ -37,8 +37,6 @@ const MAX_TIMES: usize = 64;
 const MAX_RESULTS: usize = 5_000;
 /// The name of the entry for the results of rules.
 const RESULTS: &str = SenderInfo::RESULTS;
-/// Maximum size of the object, in bytes.
-const MAX_BYTES: u64 = 64 << 20;
 
 /// Scrapes of a target that no replica has delivered.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -307,25 +305,15 @@ impl LateBacklogs {
     /// same moment, so they count as stored only after the next call.
     pub(crate) async fn sync(&self, folder: &Bucket, now: i64) -> Result<(), BucketError> {
         self.0.lock().is_stored = false;
-        let read = match folder.get(LATE_BACKLOGS, MAX_BYTES).await {
-            Err(error) if error.is_not_found() => Senders::new(),
-            content => serde_json::from_slice(&content?).unwrap_or_else(|error| {
-                tracing::error!(%error, "{LATE_BACKLOGS} of the journal is damaged, so earlier late backlogs are not reported");
-                Senders::new()
-            }),
-        };
-        let mut stored = Senders::new();
-        add(&mut stored, read, now);
-        let content = {
+        let merge = |read: Senders| {
+            let mut stored = Senders::new();
+            add(&mut stored, read, now);
             let mut state = self.0.lock();
             add(&mut state.senders, stored.clone(), now);
             state.is_stored = state.senders == stored;
-            if state.is_stored {
-                return Ok(());
-            }
-            serde_json::to_vec(&state.senders).unwrap_or_default()
+            (!state.is_stored).then(|| state.senders.clone())
         };
-        folder.put(LATE_BACKLOGS, content.into()).await
+        farview_journal::merge_object(folder, LATE_BACKLOGS, merge).await.map(drop)
     }
 }
 

@@ -10,8 +10,9 @@
 use super::counterparts::Counterparts;
 use super::rhythm::interval_of;
 use super::targets::Target;
-use super::times::{IN_MEMORY_FOR, MIN_PAUSE, QUEUE_SPREAD};
+use super::times::{MIN_PAUSE, QUEUE_SPREAD};
 use farview_head::Stream;
+use farview_model::time::IN_MEMORY_FOR;
 use farview_model::{Labels, Slots, TimeRange};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -12,5 +12,3 @@ pub(super) const DROPPED_AFTER: i64 = 120_000;
 pub(super) const QUEUE_SPREAD: i64 = 20_000;
 /// Maximum time by which the clock of a sender is ahead.
 pub(super) const MAX_SKEW: i64 = 60_000;
-/// Time for which a sample is certain to stay in memory.
-pub(super) const IN_MEMORY_FOR: i64 = 45 * 60_000;

@@ -275,7 +275,9 @@ async fn lost_state(
 fn is_of_another_bucket(backup: &Inventory, bucket: &Inventory) -> bool {
     use farview_block::lineage::{labels, sources};
     let holders: Holders<'_> = backup.described().map(|(_, block)| &*block.meta).collect();
-    let streams = std::collections::BTreeSet::from_iter(backup.described().map(|(_, block)| labels(&block.meta)));
+    // This run may just have made a block of a stream that the bucket has lost.
+    let copied = backup.described().filter(|(_, block)| !journals::lost::is_salvaged(block));
+    let streams = BTreeSet::from_iter(copied.map(|(_, block)| labels(&block.meta)));
     let is_known = |block: &FetchedBlock| {
         streams.iter().any(|stream| labels(&block.meta).iter().all(|(name, value)| stream.get(name) == Some(value)))
             || sources(&block.meta).iter().any(|id| !holders.of(*id).is_empty())

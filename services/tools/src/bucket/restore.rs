@@ -68,6 +68,10 @@ impl Tool for Restore {
         let has_journals = self.ids.is_empty() && !self.dry_run;
         let range = self.range(bucket.now());
         let states = States::list(&backup).await?;
+        // A wrong `--state` must fail before anything is written. The blocks are listed after the journals, as a backup may be running.
+        if self.state.is_some() {
+            self.choose(&states, &Inventory::read(&backup).await?, bucket.now()).await?;
+        }
         let mut journals = Vec::new();
         if has_journals {
             let own = states.newest().await.map(|state| state.own_journals).unwrap_or_default();

@@ -6,6 +6,10 @@ use std::time::SystemTime;
 
 /// Maximum time from the end of the newest block of a Prometheus or a receiver of Thanos to its newest sample, in ms.
 pub const HEAD_SPAN: i64 = 3 * 3_600_000;
+/// Length of the blocks that Prometheus, receivers and rulers write, in ms. They are aligned to it.
+pub const BLOCK_DURATION: i64 = 2 * 3_600_000;
+/// Time for which a sample is certain to stay in the memory of a receiver, in ms.
+pub const IN_MEMORY_FOR: i64 = 45 * 60_000;
 
 /// Converts a time to milliseconds since the Unix epoch. Earlier times are 0.
 pub fn unix_millis(time: SystemTime) -> i64 {

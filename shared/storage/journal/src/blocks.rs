@@ -32,8 +32,8 @@ const CONCURRENT_UPLOADS: usize = 2;
 pub trait Blocks: Send + Sync {
     /// Moves the records of a slot out of the memory. A cut can be much larger than the share of one member.
     async fn hold(&self, records: Bytes) -> Result<Bytes>;
-    /// Writes the blocks of a cut from the exported records of all slots. Returns the number of samples when all blocks are complete.
-    async fn write(&self, journal: &str, cut: &Cut, slots: Vec<Bytes>) -> Result<u64>;
+    /// Writes the blocks of a cut from the exported records of all slots. When all are complete, returns their numbers of samples by source.
+    async fn write(&self, journal: &str, cut: &Cut, slots: Vec<Bytes>) -> Result<BTreeMap<BlockId, u64>>;
 }
 
 /// Writes blocks to a real bucket.
@@ -168,7 +168,7 @@ impl Blocks for BucketBlocks {
         Ok(compute(map).await.map_err(failed)?.bytes())
     }
 
-    async fn write(&self, journal: &str, cut: &Cut, slots: Vec<Bytes>) -> Result<u64> {
+    async fn write(&self, journal: &str, cut: &Cut, slots: Vec<Bytes>) -> Result<BTreeMap<BlockId, u64>> {
         for (external, slots) in compute(move || by_stream(&slots)).await? {
             let source = block_source(journal, cut, &external);
             if !self.uploaded.lock().contains_key(&(cut.number, source)) {
@@ -181,8 +181,8 @@ impl Blocks for BucketBlocks {
             .uploaded
             .lock()
             .extract_if(.., |(number, _), _| *number == cut.number)
-            .map(|(_, samples)| samples)
-            .sum())
+            .map(|((_, source), samples)| (source, samples))
+            .collect())
     }
 }
 
@@ -209,12 +209,6 @@ fn by_stream(slots: &[Bytes]) -> Result<BTreeMap<Labels, Vec<Bytes>>> {
         }
     }
     Ok(streams)
-}
-
-/// Returns the external labels of the series in a segment, unless it is damaged.
-pub fn segment_streams(object: &[u8]) -> Option<Vec<Labels>> {
-    let Segment::Records(records) = segment::decode(object).ok()? else { return Some(Vec::new()) };
-    Some(by_stream(&[records.into()]).ok()?.into_keys().collect())
 }
 
 /// Returns the records of a cut for each slot.
@@ -291,7 +285,12 @@ mod tests {
                 slots.push(blocks.hold(head.export(0, slot).into()).await.unwrap());
             }
             assert_eq!(
-                blocks.write("j", &Cut { skipped: [(2, 7)].into(), ..Cut::default() }, slots).await.unwrap(),
+                blocks
+                    .write("j", &Cut { skipped: [(2, 7)].into(), ..Cut::default() }, slots)
+                    .await
+                    .unwrap()
+                    .values()
+                    .sum::<u64>(),
                 302
             );
             assert_eq!(std::fs::read_dir(&scratch).unwrap().count(), 0);

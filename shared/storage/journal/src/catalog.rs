@@ -13,6 +13,7 @@ use crate::error::{JournalError, Result};
 use crate::storage::{CATALOG, Storage, key, log_folder};
 use crate::timing::{BLOCK_DURATION, elapsed};
 use bytes::Bytes;
+use farview_block::BlockId;
 use farview_model::TimeRange;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
@@ -76,8 +77,13 @@ pub(crate) enum Event {
     },
     /// A cut does not wait for a damaged segment any longer.
     Skip { cut: u64, log: u64, segment: u64 },
-    /// The blocks of a cut are in the bucket.
-    Done { cut: u64, samples: u64 },
+    /// The blocks of a cut are in the bucket. Their `sources` let a backup notice that one is lost. Earlier versions do not write them.
+    Done {
+        cut: u64,
+        samples: u64,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        sources: Vec<BlockId>,
+    },
     /// The segments of a cut are deleted.
     Deleted { cut: u64 },
 }
@@ -103,6 +109,11 @@ pub struct Cut {
 }
 
 impl Cut {
+    /// Returns its number, which is that of its first entry.
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+
     /// Returns whether its blocks have been written.
     pub fn is_done(&self) -> bool {
         self.done.is_some()
@@ -151,7 +162,7 @@ impl State {
                 });
             }
             Event::Skip { cut, log, segment } => self.change(cut, |cut| cut.skipped.extend([(log, segment)])),
-            Event::Done { cut, samples } => self.change(cut, |cut| (cut.done, cut.samples) = (Some(time), samples)),
+            Event::Done { cut, samples, .. } => self.change(cut, |cut| (cut.done, cut.samples) = (Some(time), samples)),
             Event::Deleted { cut } => drop(self.cuts.remove(&cut)),
         }
     }
@@ -428,6 +439,7 @@ mod tests {
             r#""log":{"cut":5,"window":7200000,"member":"a"}"#,
             r#""skip":{"cut":2,"log":3,"segment":9}"#,
             r#""done":{"cut":2,"samples":48}"#,
+            r#""done":{"cut":2,"samples":48,"sources":["01KDVDNA00NYC1J7XCJNRTR7XD"]}"#,
             r#""deleted":{"cut":2}"#,
         ] {
             let json = format!(r#"{{"version":1,"id":"x","time":5,{event}}}"#);

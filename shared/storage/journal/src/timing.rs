@@ -1,9 +1,7 @@
 //! The intervals and delays of the protocol.
 
+pub use farview_model::time::BLOCK_DURATION;
 use std::time::Duration;
-
-/// Length of a window in ms. Windows are aligned like the blocks of Prometheus.
-pub const BLOCK_DURATION: i64 = 2 * 3_600_000;
 
 /// Time for which samples may be missing from an answer without a warning.
 pub(crate) const MAX_LAG: Duration = Duration::from_secs(10);

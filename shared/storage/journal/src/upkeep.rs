@@ -143,8 +143,10 @@ impl Journal {
         let state = self.catalog.refresh().await?;
         let Some(cut) = state.undone(number) else { return Ok(()) };
         let cut = Cut { is_late: cut.is_late || self.catalog.may_repeat(cut), ..cut.clone() };
-        let samples = self.blocks.write(&self.catalog.origin(), &cut, slots).await?;
-        self.catalog.append(|state| state.undone(number).map(|_| Event::Done { cut: number, samples })).await?;
+        let written = self.blocks.write(&self.catalog.origin(), &cut, slots).await?;
+        let samples = written.values().sum();
+        let done = || Event::Done { cut: number, samples, sources: written.keys().copied().collect() };
+        self.catalog.append(|state| state.undone(number).map(|_| done())).await?;
         tracing::info!(cut = number, window = rfc3339(cut.window), samples, "wrote the blocks of a cut");
         Ok(())
     }

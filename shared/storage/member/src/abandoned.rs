@@ -1,7 +1,6 @@
 //! Stores the data that were declared gone on behalf of the query services, which have no storage.
 //!
-//! Each member adds the entries that it gets to one object of its journal. Another member may overwrite that object at the same moment, so
-//! entries count as stored only when they have been read back.
+//! Each member adds the entries that it gets to one object of its journal.
 
 use farview_journal::DECLARED_GONE;
 use farview_objstore::{Bucket, BucketError};
@@ -12,8 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Maximum size of the object, in bytes.
-const MAX_BYTES: u64 = 64 << 20;
 /// Time between two attempts to read and write the object.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -52,20 +49,13 @@ impl AbandonedList {
 
     /// Merges the entries with the stored ones. Returns whether the object already had all of them.
     async fn sync(&self, folder: &Bucket) -> Result<bool, BucketError> {
-        let mut stored = match folder.get(DECLARED_GONE, MAX_BYTES).await {
-            Err(error) if error.is_not_found() => Vec::new(),
-            content => serde_json::from_slice(&content?).unwrap_or_else(|error| {
-                tracing::error!(%error, "{DECLARED_GONE} of the journal is damaged, so its entries are lost");
-                Vec::new()
-            }),
+        let merge = |mut stored: Vec<Abandoned>| {
+            let now = folder.now();
+            let mut entries = self.entries.lock();
+            Abandoned::merge(&mut stored, [], now);
+            Abandoned::merge(&mut entries, stored.clone(), now);
+            (*entries != stored).then(|| entries.clone())
         };
-        let now = folder.now();
-        Abandoned::merge(&mut stored, [], now);
-        Abandoned::merge(&mut self.entries.lock(), stored.clone(), now);
-        let entries = self.entries.lock().clone();
-        if entries != stored {
-            folder.put(DECLARED_GONE, serde_json::to_vec(&entries).unwrap_or_default().into()).await?;
-        }
-        Ok(entries == stored)
+        farview_journal::merge_object(folder, DECLARED_GONE, merge).await
     }
 }

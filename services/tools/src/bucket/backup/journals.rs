@@ -160,7 +160,7 @@ impl JournalCopy {
         let name = bucket.name();
         let relation = self.relation(saved, live, Direction::Restore(times)).await?;
         if relation == Relation::Conflicts {
-            both.salvage_logs(saved.unflushed.keys().collect(), &mut self.report).await?;
+            both.salvage_logs(saved.unflushed.keys().collect(), &[], &mut self.report).await?;
             self.report.problems.push(format!(
                 "{folder}: {name} already has another journal there, so the samples of this one are restored as blocks; remove this \
                  folder from the backup, so that the next backup can copy the other journal"

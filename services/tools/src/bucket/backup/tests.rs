@@ -89,10 +89,11 @@ async fn segments_whose_samples_are_in_blocks_leave_the_backup() {
     let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let entries = [(1, r#""journal":{}"#), (2, r#""log":{"cut":2,"window":0,"member":"a"}"#)];
     let segments = ["logs/0000000002/0000000001", "logs/0000000002/0000000002"];
-    journal(&live, &entries, &segments, "a").await;
+    let bucket = journal(&live, &entries, &segments, "a").await;
     assert!(run::<Backup>(&live, &saved).await.0);
-    let bucket = journal(&live, &[(3, r#""done":{"cut":2,"samples":1}"#)], &[], "a").await;
-    write_cut(&bucket).await;
+    let source = write_cut(&bucket).await;
+    // These segments have no valid records, so the next backup must not read them.
+    journal(&live, &[(3, &format!(r#""done":{{"cut":2,"samples":1,"sources":["{source}"]}}"#))], &[], "a").await;
     let deleted = format!("{JOURNALS}/j/{}", segments[0]);
     bucket.delete(&deleted).await.unwrap();
     assert!(run::<Backup>(&live, &saved).await.0);
@@ -104,14 +105,20 @@ fn two_samples() -> bytes::Bytes {
     std::fs::read("../../shared/storage/journal/testdata/segment").unwrap().into()
 }
 
-/// Writes a block with [`two_samples`]. It is that of the first cut, if the journal has one.
-async fn write_cut(bucket: &Bucket) {
+/// Writes a block with [`two_samples`], and returns its source. It is that of the first cut, if the journal has one.
+async fn write_cut(bucket: &Bucket) -> farview_block::BlockId {
     use farview_journal::{Blocks, BucketBlocks, BucketStorage, Catalog};
     let scratch = tempfile::tempdir().unwrap();
     let blocks = BucketBlocks::new(bucket, scratch.path().into(), "receive", Default::default()).unwrap();
     let cuts = Catalog::new(std::sync::Arc::new(BucketStorage::new(bucket, "j"))).cuts().await.unwrap();
     let records = farview_journal::read_any(&two_samples()[8..]).unwrap();
-    blocks.write("a", &cuts.into_iter().next().unwrap_or_default(), vec![records.into()]).await.unwrap();
+    blocks
+        .write("a", &cuts.into_iter().next().unwrap_or_default(), vec![records.into()])
+        .await
+        .unwrap()
+        .into_keys()
+        .next()
+        .unwrap()
 }
 
 /// Returns a bucket whose only log has two segments with two samples each, and their keys. A backup has copied them.

@@ -4,16 +4,15 @@ use super::metric_set::MetricSet;
 use crate::lineage::edits;
 use crate::rollups::description::Description;
 use crate::{BlockId, BlockMeta};
+use farview_model::time::BLOCK_DURATION;
 use farview_model::{TimeRange, is_of_receiver};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
-/// The time of which a receiver makes a block, in ms.
-const WINDOW: i64 = 2 * 3_600_000;
 /// The time of which an import makes a block by default, in ms.
-pub(super) const DAY: i64 = 12 * WINDOW;
+pub(super) const DAY: i64 = 12 * BLOCK_DURATION;
 
 /// The extension `farview` in the section `thanos` of `meta.json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -221,17 +220,17 @@ pub fn merged_by_thanos(meta: &BlockMeta) -> TimeRange {
     let times = meta.compaction.sources.iter().filter(|_| is_of_thanos).map(|source| source.time());
     let mut times = Vec::from_iter(times);
     times.sort_unstable();
-    let last_of_thanos = times.iter().copied().rfind(|time| time % WINDOW != 0);
+    let last_of_thanos = times.iter().copied().rfind(|time| time % BLOCK_DURATION != 0);
     let is_imported = |start: i64| {
         let next = times.get(times.partition_point(|time| *time <= start));
         start % DAY == 0
-            && meta.max_time > start + WINDOW
+            && meta.max_time > start + BLOCK_DURATION
             && next.is_none_or(|next| *next >= start + DAY)
             && !is_of_receiver(meta.external_labels().labels())
     };
-    let windows = times.chunk_by(|a, b| a == b).filter(|same| same[0] % WINDOW == 0 && !is_imported(same[0]));
+    let windows = times.chunk_by(|a, b| a == b).filter(|same| same[0] % BLOCK_DURATION == 0 && !is_imported(same[0]));
     let merged = windows.filter(|same| same.len() > 1 || Some(same[0]) <= last_of_thanos);
-    let merged = merged.map(|same| TimeRange::new(same[0], same[0] + WINDOW - 1));
+    let merged = merged.map(|same| TimeRange::new(same[0], same[0] + BLOCK_DURATION - 1));
     merged.chain(stored).reduce(TimeRange::union).unwrap_or(TimeRange::EMPTY)
 }
 
@@ -268,13 +267,13 @@ mod tests {
 
     #[test]
     fn the_times_that_the_compactor_of_thanos_has_merged_are_known_after_further_compactions() {
-        let first = TimeRange::new(WINDOW, 2 * WINDOW - 1);
+        let first = TimeRange::new(BLOCK_DURATION, 2 * BLOCK_DURATION - 1);
         for (times, expected) in [
-            (&[WINDOW + 5, WINDOW, 2 * WINDOW][..], first),
-            (&[WINDOW, WINDOW, 2 * WINDOW], first),
-            (&[WINDOW - 5, WINDOW, 2 * WINDOW], TimeRange::EMPTY),
-            (&[5, 5, WINDOW + 5], TimeRange::EMPTY),
-            (&[DAY, DAY + 5], TimeRange::new(DAY, DAY + WINDOW - 1)),
+            (&[BLOCK_DURATION + 5, BLOCK_DURATION, 2 * BLOCK_DURATION][..], first),
+            (&[BLOCK_DURATION, BLOCK_DURATION, 2 * BLOCK_DURATION], first),
+            (&[BLOCK_DURATION - 5, BLOCK_DURATION, 2 * BLOCK_DURATION], TimeRange::EMPTY),
+            (&[5, 5, BLOCK_DURATION + 5], TimeRange::EMPTY),
+            (&[DAY, DAY + 5], TimeRange::new(DAY, DAY + BLOCK_DURATION - 1)),
             (&[DAY, DAY, 2 * DAY, 2 * DAY, 3 * DAY + 5], TimeRange::EMPTY),
         ] {
             let mut meta = BlockMeta::clone(&block(3, &[]).meta);

@@ -4,11 +4,9 @@ use super::ShipperConfig;
 use super::left_out::Reason;
 use crate::{BlockId, BlockMeta, Fetched, Source};
 use farview_model::Labels;
+use farview_model::time::BLOCK_DURATION;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// Length of the blocks that Prometheus cuts from its head, in ms.
-const HEAD_RANGE: i64 = 2 * 3_600_000;
 
 /// The decision about a local block.
 pub(super) enum Choice {
@@ -97,6 +95,6 @@ pub(super) fn joins_ranges(meta: &BlockMeta) -> bool {
     let mut parents: Vec<_> = meta.compaction.parents.iter().map(|parent| (parent.min_time, parent.max_time)).collect();
     parents.sort_unstable();
     let merges_overlap = parents.windows(2).any(|pair| pair[1].0 < pair[0].1)
-        || meta.compaction.sources.len() > 1 && meta.duration() <= HEAD_RANGE;
+        || meta.compaction.sources.len() > 1 && meta.duration() <= BLOCK_DURATION;
     meta.compaction.level > 1 && !merges_overlap
 }

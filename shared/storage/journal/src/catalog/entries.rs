@@ -3,6 +3,7 @@
 use super::{Entry, Event, parse};
 use crate::storage::{CATALOG, key, log_folder};
 use bytes::Bytes;
+use farview_block::BlockId;
 
 /// Returns the key of the first entry, which is never deleted.
 pub fn first_key() -> String {
@@ -28,4 +29,10 @@ pub fn restored(first: &[u8], now: i64) -> Option<Bytes> {
 pub fn skipped_segment(entry: &[u8]) -> Option<String> {
     let Event::Skip { log, segment, .. } = parse(entry).ok()?.event else { return None };
     Some(key(&log_folder(log), segment))
+}
+
+/// Returns the number of the cut that an entry reports as written, and the sources of its blocks, if it has these.
+pub fn written_sources(entry: &[u8]) -> Option<(u64, Vec<BlockId>)> {
+    let Event::Done { cut, sources, .. } = parse(entry).ok()?.event else { return None };
+    (!sources.is_empty()).then_some((cut, sources))
 }

@@ -6,6 +6,7 @@ use crate::storage::CATALOG;
 use crate::{BLOCK_DURATION, Blocks, Cut, Export, Form, Journal, Peers, Recent, Storage};
 use async_trait::async_trait;
 use bytes::Bytes;
+use farview_block::BlockId;
 use farview_head::Head;
 use farview_head::record::SeriesId;
 use farview_model::{Labels, Samples, Slots, TimeRange};
@@ -324,7 +325,7 @@ impl Blocks for Access {
         Ok(records)
     }
 
-    async fn write(&self, _: &str, cut: &Cut, slots: Vec<Bytes>) -> Result<u64> {
+    async fn write(&self, _: &str, cut: &Cut, slots: Vec<Bytes>) -> Result<BTreeMap<BlockId, u64>> {
         let (head, cut) = (Head::new(0), cut.number);
         slots.iter().try_for_each(|records| head.add(cut, records, Slots::ALL).map(drop))?;
         let samples = times(&head);
@@ -335,9 +336,9 @@ impl Blocks for Access {
             for time in &samples {
                 state.in_blocks.entry(*time).or_insert_with(Instant::now);
             }
-            samples.len() as u64
+            [(BlockId::from_parts(0, cut.into()), samples.len() as u64)].into()
         };
         let result = if self.world.has_fault(8) { failure() } else { self.request(upload).await };
-        if self.lacks(Safeguard::BlocksBeforeDone) { Ok(0) } else { result }
+        if self.lacks(Safeguard::BlocksBeforeDone) { Ok(BTreeMap::new()) } else { result }
     }
 }

@@ -12,11 +12,11 @@
 use super::listing::{CONCURRENT_OBJECTS, Journal, damaged, read};
 use farview_block::lineage::{former_sources, sources};
 use farview_block::{BlockId, FetchedBlock, Inventory};
-use farview_journal::{BucketBlocks, Cut, JournalMetrics, block_source, entries, is_damaged, segment_streams};
+use farview_journal::{BucketBlocks, Cut, JournalMetrics, block_source, entries, is_damaged};
 use farview_model::{Labels, TimeRange};
 use farview_objstore::Bucket;
 use futures::{StreamExt, TryStreamExt, stream};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The `thanos.source` of the blocks that are made from lost segments.
 const SOURCE: &str = "bucket.salvage";
@@ -63,17 +63,6 @@ struct Log<'a> {
 impl<'a> Log<'a> {
     fn of(journal: &Journal, folder: &str, cut: &'a Cut) -> Self {
         Self { keys: journal.objects(folder).cloned().collect(), cut }
-    }
-
-    /// Returns the streams of its first readable segment with series.
-    async fn first_streams(&self, bucket: &Bucket) -> anyhow::Result<Vec<Labels>> {
-        for key in &self.keys {
-            let streams = read(bucket, key).await?.and_then(|object| segment_streams(&object)).unwrap_or_default();
-            if !streams.is_empty() {
-                return Ok(streams);
-            }
-        }
-        Ok(Vec::new())
     }
 }
 
@@ -126,26 +115,32 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Returns the keys of the saved segments that members have gone on without.
-    async fn given_up(&self) -> anyhow::Result<BTreeSet<String>> {
-        let Self { folder, bucket, live, saved, .. } = *self;
-        let keys = Vec::from_iter(live.catalog.difference(&saved.catalog).cloned());
-        let new = stream::iter(keys).map(|key| async move { read(bucket, &key).await }).buffered(CONCURRENT_OBJECTS);
-        let new: Vec<_> = new.try_collect().await?;
-        let skipped = new.iter().flatten().filter_map(|entry| entries::skipped_segment(entry));
+    /// Reads the entries of the members' catalog that are `wanted`.
+    async fn live_entries(&self, wanted: impl Fn(&String) -> bool) -> anyhow::Result<Vec<bytes::Bytes>> {
+        let keys = Vec::from_iter(self.live.catalog.iter().filter(|key| wanted(key)).cloned());
+        let reads =
+            stream::iter(keys).map(|key| async move { read(self.bucket, &key).await }).buffered(CONCURRENT_OBJECTS);
+        Ok(reads.try_collect::<Vec<_>>().await?.into_iter().flatten().collect())
+    }
+
+    /// Returns the keys of the saved segments that members have gone on without. The backup lacks the `new` entries.
+    fn given_up(&self, new: &[bytes::Bytes]) -> BTreeSet<String> {
+        let Self { folder, live, saved, .. } = *self;
+        let skipped = new.iter().filter_map(|entry| entries::skipped_segment(entry));
         let mut lost =
             BTreeSet::from_iter(skipped.map(|key| format!("{folder}/{key}")).filter(|key| saved.logs.contains(key)));
         for end in live.end_markers.difference(&saved.end_markers) {
             lost.extend(saved.objects(log_of(end)).filter(|key| *key >= end).cloned());
         }
-        Ok(&lost - &saved.end_markers)
+        &lost - &saved.end_markers
     }
 
     /// Writes the saved samples as blocks that are neither in the journal of the members nor in their blocks.
     pub(super) async fn salvage(&self, report: &mut Report) -> anyhow::Result<()> {
         let is_flushed = |log: &&String| self.live.damage.is_none() && !self.live.unflushed.contains_key(*log);
-        self.salvage_logs(self.saved.unflushed.keys().filter(is_flushed).collect(), report).await?;
-        let keys = Vec::from_iter(self.given_up().await?);
+        let new = self.live_entries(|key| !self.saved.catalog.contains(key)).await?;
+        self.salvage_logs(self.saved.unflushed.keys().filter(is_flushed).collect(), &new, report).await?;
+        let keys = Vec::from_iter(self.given_up(&new));
         if !keys.is_empty() && self.is_own() {
             let known = self.known_sources().await?;
             for of_log in Vec::from_iter(keys.chunk_by(|a, b| log_of(a) == log_of(b))) {
@@ -156,25 +151,33 @@ impl Comparison<'_> {
     }
 
     /// Writes those streams of some saved logs as blocks for which the block of their cut does not exist.
-    pub(super) async fn salvage_logs(&self, logs: Vec<&String>, report: &mut Report) -> anyhow::Result<()> {
+    pub(super) async fn salvage_logs(
+        &self,
+        logs: Vec<&String>,
+        later: &[bytes::Bytes],
+        report: &mut Report,
+    ) -> anyhow::Result<()> {
         let logs = logs.into_iter().map(|log| Log::of(self.saved, log, &self.saved.unflushed[log])).collect();
-        self.write_logs(self.backup, logs, !self.blocks.is_backup, report).await
+        self.write_logs(self.backup, logs, later, report).await
     }
 
     /// Does the same for the flushed logs that the members still have.
     pub(super) async fn flush_again(&self, times: TimeRange, report: &mut Report) -> anyhow::Result<()> {
         let flushed = self.live.flushed.iter().filter(|(_, cut)| cut.range().overlaps(times));
-        let logs = flushed.map(|(log, cut)| Log::of(self.live, log, cut)).collect();
-        self.write_logs(self.bucket, logs, false, report).await
+        let logs = Vec::from_iter(flushed.map(|(log, cut)| Log::of(self.live, log, cut)));
+        let first = logs.iter().map(|log| log.cut.number()).min().unwrap_or(u64::MAX);
+        let later =
+            self.live_entries(|key| key.rsplit('/').next().and_then(|name| name.parse().ok()) > Some(first)).await?;
+        self.write_logs(self.bucket, logs, &later, report).await
     }
 
-    /// Writes the lost streams of logs. Only their segments tell which streams they have, and these can be many gigabytes. Unless it
-    /// `reads_all`, it therefore skips a log if the blocks for its first segment with series exist.
+    /// Writes the lost streams of logs. A log can have many gigabytes. It is not read if one of the `later` entries of the catalog names the
+    /// blocks of its cut, and all of these exist.
     async fn write_logs(
         &self,
         from: &Bucket,
         logs: Vec<Log<'_>>,
-        reads_all: bool,
+        later: &[bytes::Bytes],
         report: &mut Report,
     ) -> anyhow::Result<()> {
         if logs.is_empty() || !self.is_own() {
@@ -187,11 +190,13 @@ impl Comparison<'_> {
         let origins = origins.iter().flatten().filter(|entry| entries::id(entry) == id);
         // Earlier versions take only the ID.
         let origins = Vec::from_iter(origins.filter_map(|entry| entries::origin(entry)).chain(id.clone()));
+        let written = BTreeMap::from_iter(later.iter().filter_map(|entry| entries::written_sources(entry)));
         for log in logs {
             let has_block = |external: &Labels| {
                 origins.iter().any(|origin| known.contains(&block_source(origin, log.cut, external)))
             };
-            if reads_all || !log.first_streams(from).await?.iter().all(has_block) {
+            if written.get(&log.cut.number()).is_none_or(|sources| !sources.iter().all(|source| known.contains(source)))
+            {
                 let is_known = |source: BlockId, external: &Labels| known.contains(&source) || has_block(external);
                 self.write_blocks(from, &log.keys, is_known, report).await?;
             }
@@ -255,6 +260,11 @@ fn stored_sources(bucket: &Inventory) -> BTreeSet<BlockId> {
     intact.flat_map(|meta| sources(meta).iter().copied().chain(former_sources(meta))).collect()
 }
 
+/// Returns whether a block was made from lost segments.
+pub(in crate::bucket) fn is_salvaged(block: &FetchedBlock) -> bool {
+    block.meta.thanos.as_ref().is_some_and(|thanos| thanos.source.0 == SOURCE)
+}
+
 /// Returns those blocks of a backup from lost segments that are `wanted`, and whose samples the bucket lacks.
 pub(in crate::bucket) fn unrestored(
     backup: &Inventory,
@@ -263,7 +273,7 @@ pub(in crate::bucket) fn unrestored(
 ) -> BTreeSet<BlockId> {
     let stored = std::cell::LazyCell::new(|| stored_sources(bucket));
     let is_unrestored = |block: &&FetchedBlock| {
-        block.meta.thanos.as_ref().is_some_and(|thanos| thanos.source.0 == SOURCE)
+        is_salvaged(block)
             && wanted(block.meta.ulid)
             && !sources(&block.meta).iter().all(|source| stored.contains(source))
     };
