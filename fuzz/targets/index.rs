@@ -31,8 +31,8 @@ fn read(file: &Bytes) -> Option<()> {
         }
     }
     let section = part(file, toc.series_range())?;
-    let (mut series, mut entry) =
-        (index::series::SeriesSection::new(&section, toc.series, version), SeriesEntry::default());
+    let mut series = index::series::SeriesSection::new(&section, toc.series, version);
+    let mut entry = SeriesEntry::default();
     while let Ok(Some(reference)) = series.next(&mut entry) {
         reference.offset(version);
         for (name, value) in entry.labels.iter() {

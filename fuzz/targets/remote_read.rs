@@ -13,7 +13,8 @@ use libfuzzer_sys::fuzz_target;
 
 /// Returns the frames of a stream up to the first invalid one.
 fn all(stream: &[u8], step: usize) -> Vec<Vec<u8>> {
-    let (mut buffer, mut found) = (BytesMut::new(), Vec::new());
+    let mut buffer = BytesMut::new();
+    let mut found = Vec::new();
     for piece in stream.chunks(step) {
         buffer.extend_from_slice(piece);
         loop {

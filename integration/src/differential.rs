@@ -105,13 +105,15 @@ impl Pair {
     pub async fn ask(&self, question: Question) -> anyhow::Result<Option<Difference>> {
         let ours = self.ours(question.clone());
         let (ours, theirs) = tokio::join!(ours, self.theirs(&question));
-        let (ours, theirs) = (ours?, theirs?);
+        let ours = ours?;
+        let theirs = theirs?;
         let what = compare::difference(&ours, &theirs, &question.text);
         Ok(what.map(|what| Difference { question, what, ours: ours.to_string(), theirs: theirs.to_string() }))
     }
 
     async fn ours(&self, question: Question) -> anyhow::Result<Side> {
-        let (engine, blocks) = (Arc::clone(&self.engine), Arc::clone(&self.blocks));
+        let engine = Arc::clone(&self.engine);
+        let blocks = Arc::clone(&self.blocks);
         let evaluated = tokio::task::spawn_blocking(move || {
             let context = QueryContext::default();
             let answer = match question.step {

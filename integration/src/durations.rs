@@ -36,9 +36,12 @@ fn fast_requests(i: usize, total: f64) -> f64 {
 pub fn samples(i: usize, t: i64) -> Vec<(String, f64)> {
     let total = Metric::Requests.value(i, t);
     let fast = fast_requests(i, total);
-    let (name, service) = ("mesh_request_duration_seconds", service(i));
+    let name = "mesh_request_duration_seconds";
+    let service = service(i);
     let mut all = Vec::new();
-    let (mut sum, mut below, mut lower) = (0.0, 0.0, 0.0);
+    let mut sum = 0.0;
+    let mut below = 0.0;
+    let mut lower = 0.0;
     for (le, when_fast, when_slow) in BUCKETS {
         let count = when_fast * fast + when_slow * (total - fast);
         all.push((format!("{name}_bucket{{service={service:?},le=\"{le:?}\"}}"), count.floor()));

@@ -102,7 +102,8 @@ impl Farview {
         environment: BTreeMap<String, String>,
     ) -> anyhow::Result<Self> {
         let log = dir.join(format!("{name}.log"));
-        let (name, binary) = (name.to_owned(), binary.to_owned());
+        let name = name.to_owned();
+        let binary = binary.to_owned();
         let mut this = Self { name, child: None, binary, args, environment, log, http, grpc };
         this.restart()?;
         Ok(this)

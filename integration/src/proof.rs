@@ -53,7 +53,8 @@ pub async fn wait_for_uploads(world: &World) -> anyhow::Result<usize> {
 /// If a value differs.
 pub async fn history(world: &World) -> anyhow::Result<usize> {
     let archive = world.archive.as_ref().context("there is no archive")?;
-    let (from, until) = (archive.archived.mint, archive.recent.maxt);
+    let from = archive.archived.mint;
+    let until = archive.recent.maxt;
     Ok(samples(world, from, until).await? + rates(world, from, until).await?)
 }
 
@@ -67,7 +68,8 @@ async fn samples(world: &World, from: i64, until: i64) -> anyhow::Result<usize> 
             let end = (from + (day + 1) * 86_400_000).min(until);
             let labels = metric.labels(1).into_iter().map(|(label, value)| format!("{label}={value:?}"));
             let selector = format!("{}{{{}}}", metric.name(), labels.collect::<Vec<_>>().join(","));
-            let (query, time) = (format!("{selector}[1d]"), seconds(end));
+            let query = format!("{selector}[1d]");
+            let time = seconds(end);
             let answer = world.global.query(&query, &[("time", &time)]).await?;
             ensure!(answer.is_complete(), "{query} at {time}: {:?}", answer.warnings());
             let all = answer.json["data"]["result"].as_array().context("no result")?.clone();
@@ -109,7 +111,8 @@ async fn rates(world: &World, from: i64, until: i64) -> anyhow::Result<usize> {
     let mut compared = 0;
     for metric in [Metric::Requests, Metric::Errors] {
         let query = format!("sum by (cluster) (rate({}[30m]))", metric.name());
-        let (start, end) = (seconds(from + 3_600_000), seconds(until));
+        let start = seconds(from + 3_600_000);
+        let end = seconds(until);
         let params = [("query", query.as_str()), ("start", &start), ("end", &end), ("step", "1h")];
         let answer = world.global.get("/api/v1/query_range", &params).await?;
         ensure!(answer.is_complete() && answer.status == 200, "{query}: {} {:?}", answer.status, answer.warnings());

@@ -33,7 +33,8 @@ impl Receivers {
         args: &[&str],
     ) -> anyhow::Result<Self> {
         let ips: Vec<IpAddr> = (1..=3).map(|n| Ipv4Addr::new(127, 0, 8, n).into()).collect();
-        let (grpc_port, write_port) = (ports::common(&ips)?, ports::common(&ips)?);
+        let grpc_port = ports::common(&ips)?;
+        let write_port = ports::common(&ips)?;
         dns.set_addresses(SERVICE, ips.iter().copied());
         let mut members = Vec::new();
         for (n, ip) in ips.iter().enumerate() {
@@ -83,7 +84,8 @@ impl Receivers {
 pub async fn settled<'a>(members: impl IntoIterator<Item = &'a Farview>) -> anyhow::Result<()> {
     let running: Vec<&Farview> = members.into_iter().filter(|member| member.pid().is_some()).collect();
     let check = async || {
-        let (mut slots, mut seen) = (0.0, 0.0);
+        let mut slots = 0.0;
+        let mut seen = 0.0;
         for member in &running {
             slots += member.metric("farview_journal_slots", "").await.unwrap_or(f64::NAN);
             seen += member.metric("farview_journal_members", "").await.unwrap_or(f64::NAN);

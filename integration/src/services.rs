@@ -79,7 +79,8 @@ pub fn rules() -> String {
             format!("{} / {}", rate(Metric::Errors), rate(Metric::Requests))
         };
         for window in ["5m", "1h"] {
-            let (expr, record) = (ratio(window), format!("slo:sli_error:ratio_rate{window}"));
+            let expr = ratio(window);
+            let record = format!("slo:sli_error:ratio_rate{window}");
             let _ = writeln!(
                 text,
                 "  - {{record: '{record}', expr: \"{expr}\", labels: {{{labels}, sloth_window: {window}}}}}"

@@ -44,7 +44,8 @@ pub struct Edge {
 
 impl Edge {
     async fn start(binary: &Path, dir: &Path, dns: &DnsServer, server: &S3Server) -> anyhow::Result<Self> {
-        let (receivers, own) = (Receivers::start(binary, dir, dns, &server.yaml(BUCKET), &[]).await?, ports::free()?);
+        let receivers = Receivers::start(binary, dir, dns, &server.yaml(BUCKET), &[]).await?;
+        let own = ports::free()?;
         let agent = Prometheus::builder()
             .agent()
             .port(own.port())
@@ -202,12 +203,15 @@ impl Archive {
 
     /// Uploads the historical data of all clusters in the background.
     fn upload(&self, dir: &Path, plan: &Plan) -> JoinSet<anyhow::Result<usize>> {
-        let (folder, archived) = (dir.join("blocks"), self.archived);
+        let folder = dir.join("blocks");
+        let archived = self.archived;
         let mut uploads = JoinSet::new();
         for (c, (name, replicas)) in plan.clusters.iter().enumerate() {
             for r in 0..*replicas {
-                let (bucket, folder, name, replica) =
-                    (self.bucket.clone(), folder.clone(), name.clone(), replica_name(r));
+                let bucket = self.bucket.clone();
+                let folder = folder.clone();
+                let name = name.clone();
+                let replica = replica_name(r);
                 uploads.spawn(async move {
                     let labels = [("cluster", name.as_str()), ("replica", replica.as_str())];
                     history::write_services(&bucket, &folder, &labels, services_of(c), r, archived).await
@@ -276,7 +280,8 @@ impl World {
         let mut uploads = archive.as_ref().map(|archive| archive.upload(dir, &plan)).unwrap_or_default();
         let mut starting = Vec::new();
         for (c, (name, replicas)) in plan.clusters.iter().enumerate() {
-            let (mut targets, mut scrape_configs) = (Vec::new(), String::new());
+            let mut targets = Vec::new();
+            let mut scrape_configs = String::new();
             if plan.has_services {
                 let mesh = ScrapeTarget::openmetrics(move |t| services::metrics(services_of(c), t)).await?;
                 let down = ScrapeTarget::unavailable().await?;

@@ -11,17 +11,19 @@ use farview_testkit::tls::Authority;
 #[tokio::test(flavor = "multi_thread")]
 async fn samples_of_agents_are_in_the_answers_of_the_receiving_cluster() {
     let dir = tempfile::tempdir().unwrap();
-    let (east, agents) =
-        (copy_overlays(dir.path()).unwrap().join("east"), dir.path().join("kustomize/examples/agents"));
+    let east = copy_overlays(dir.path()).unwrap().join("east");
+    let agents = dir.path().join("kustomize/examples/agents");
     add_component(&east, "receive").unwrap();
     add_component(&east, "mtls").unwrap();
-    let (balancer, config) = (Balancer::start(free().unwrap()).await.unwrap(), agents.join("prometheus.yaml"));
+    let balancer = Balancer::start(free().unwrap()).await.unwrap();
+    let config = agents.join("prometheus.yaml");
     let text = std::fs::read_to_string(&config).unwrap();
     let (before, after) = text.split_once("receive.east.example.com:19291").unwrap();
     std::fs::write(&config, format!("{before}{}{after}", balancer.address)).unwrap();
 
     std::fs::create_dir_all(dir.path().join("s3/east")).unwrap();
-    let (server, authority) = (S3Server::start(&dir.path().join("s3")).await.unwrap(), Authority::new().unwrap());
+    let server = S3Server::start(&dir.path().join("s3")).await.unwrap();
+    let authority = Authority::new().unwrap();
     server.create_atomically();
     let identity = authority.issue("farview").unwrap();
     let tls = [("tls.crt", identity.cert), ("tls.key", identity.key), ("ca.crt", authority.pem())];

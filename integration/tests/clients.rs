@@ -67,7 +67,8 @@ fn shape(value: &Value) -> Value {
 }
 
 async fn json(response: Response) -> (u16, Value) {
-    let (status, text) = (response.status().as_u16(), response.text().await.unwrap());
+    let status = response.status().as_u16();
+    let text = response.text().await.unwrap();
     (status, serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}")))
 }
 
@@ -88,8 +89,10 @@ async fn requests_of_grafana_get_the_same_responses_as_from_prometheus() {
     let client = Client::new();
     let end = stage.settled_time().await;
     let start = end - 60.0;
-    let (millis, later) = (format!("{:.0}", start * 1e3), format!("{:.0}", end * 1e3));
-    let (from, to) = (start.to_string(), end.to_string());
+    let millis = format!("{:.0}", start * 1e3);
+    let later = format!("{:.0}", end * 1e3);
+    let from = start.to_string();
+    let to = end.to_string();
     let times = [("start", from.as_str()), ("end", to.as_str())];
     let with_times = |more: &[(&'static str, &'static str)]| [more, &times[..]].concat();
     let requests: Vec<Asked<'_>> = vec![
@@ -124,12 +127,14 @@ async fn requests_of_grafana_get_the_same_responses_as_from_prometheus() {
             let request = if posted { client.post(url).form(&params) } else { client.get(url).query(&params) };
             json(request.header("X-Dashboard-Uid", "abc").send().await.unwrap()).await
         };
-        let (ours, theirs) = (ask(&stage.query.url()).await, ask(&stage.prometheus.url()).await);
+        let ours = ask(&stage.query.url()).await;
+        let theirs = ask(&stage.prometheus.url()).await;
         let what = format!("{path} {params:?}\nours:   {ours:?}\ntheirs: {theirs:?}");
         assert_eq!(ours.0, theirs.0, "{what}");
         assert_eq!(ours.1["status"], theirs.1["status"], "{what}");
         assert_eq!(ours.1["errorType"], theirs.1["errorType"], "{what}");
-        let (mut own, mut wanted) = (shape(&ours.1["data"]), shape(&theirs.1["data"]));
+        let mut own = shape(&ours.1["data"]);
+        let mut wanted = shape(&theirs.1["data"]);
         // Thanos adds a partial response strategy to rules. Prometheus 3 adds the interval to targets, and more statistics.
         for value in [&mut own, &mut wanted] {
             value.as_object_mut().and_then(|data| data.remove("stats"));
@@ -147,7 +152,8 @@ async fn requests_of_grafana_get_the_same_responses_as_from_prometheus() {
 async fn http_api_has_the_details_that_clients_rely_on() {
     let dir = tempfile::tempdir().unwrap();
     let stage = Stage::start(dir.path(), Version::Two, &["--log.level=info"]).await;
-    let (client, url) = (Client::new(), format!("{}/api/v1", stage.query.url()));
+    let client = Client::new();
+    let url = format!("{}/api/v1", stage.query.url());
     let get = async |path: &str| client.get(format!("{url}/{path}")).send().await.unwrap();
 
     // Parameters in the form and in the URL are combined.
@@ -206,7 +212,8 @@ async fn promtool_prints_the_same_results_as_from_prometheus() {
         let stage = Stage::start(dir.path(), version, &[]).await;
         let to = stage.settled_time().await;
         let from = to - 20.0;
-        let (start, end) = (format!("--start={from}"), format!("--end={to}"));
+        let start = format!("--start={from}");
+        let end = format!("--end={to}");
         let time = format!("--time={to}");
         let commands: [(&str, &[&str], &[&str]); 4] = [
             ("instant", &[&time], &["farview_linear"]),
@@ -226,7 +233,8 @@ async fn promtool_prints_the_same_results_as_from_prometheus() {
                 lines.sort();
                 lines
             };
-            let (ours, theirs) = (run(stage.query.url()), run(stage.prometheus.url()));
+            let ours = run(stage.query.url());
+            let theirs = run(stage.prometheus.url());
             assert!(ours.len() >= 3 && ours == theirs, "{command}\nours:   {ours:#?}\ntheirs: {theirs:#?}");
         }
     }

@@ -219,7 +219,8 @@ async fn blocks_are_merged_in_a_slow_bucket_with_errors() {
     let dir = tempfile::tempdir().unwrap();
     let (server, data) = Data::s3(dir.path()).await;
     data.upload(&[("cluster", "a")], 0, 0..5).await;
-    let (requests, refused) = (AtomicUsize::new(0), Arc::new(AtomicUsize::new(0)));
+    let requests = AtomicUsize::new(0);
+    let refused = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&refused);
     server.inject(move |_, _| match requests.fetch_add(1, Ordering::SeqCst) % 5 {
         0 => {
@@ -404,7 +405,8 @@ async fn kill_compactors(data: Data, folder: &Path, seed: u64) {
 
     let wanted = Arc::new(AtomicUsize::new(usize::MAX));
     let asking = tokio::spawn(ask(query, Arc::clone(&wanted)));
-    let (mut expected, mut random) = (0, StdRng::seed_from_u64(seed));
+    let mut expected = 0;
+    let mut random = StdRng::seed_from_u64(seed);
     for round in 0..rounds {
         let cluster = format!("c{}", round / 6);
         let first = i64::from(round % 6) * 4;
@@ -425,7 +427,8 @@ async fn kill_compactors(data: Data, folder: &Path, seed: u64) {
     }
     // In the end everything is merged, except for the newest block of each stream.
     let log = || compactors.iter().map(Farview::log).collect::<String>();
-    let (mut small, mut deadline) = (usize::MAX, Instant::now());
+    let mut small = usize::MAX;
+    let mut deadline = Instant::now();
     loop {
         let lengths = data.lengths(0).await;
         let left = lengths.iter().filter(|(hours, _)| *hours == 2).count();
@@ -456,7 +459,8 @@ async fn ask(query: Farview, wanted: Arc<AtomicUsize>) -> usize {
         let answer = query.query(&text, &[("time", &time)]).await.unwrap();
         assert!(answer.status == 200 && answer.warnings().is_empty(), "{answer:?}\n{}", query.log());
         for (labels, value) in answer.vector() {
-            let (cluster, value) = (labels["cluster"].as_str().unwrap().to_owned(), value.parse::<usize>().unwrap());
+            let cluster = labels["cluster"].as_str().unwrap().to_owned();
+            let value = value.parse::<usize>().unwrap();
             let before = counts.insert(cluster.clone(), value).unwrap_or(0);
             assert!(value % SAMPLES == 0 && value >= before, "{cluster} had {before} samples, and has {value} now");
         }

@@ -94,7 +94,8 @@ fn each_shipped_alert_links_to_its_runbook() {
 
 #[test]
 fn flags_in_the_page_on_limits_exist() {
-    let (page, flags) = (read("docs/reference/limits.md"), read("docs/reference/flags.md"));
+    let page = read("docs/reference/limits.md");
+    let flags = read("docs/reference/flags.md");
     let named: Vec<&str> = page.split('`').filter(|quoted| quoted.starts_with("--")).collect();
     let wrong: Vec<_> = named.iter().filter(|flag| !flags.contains(&format!("`{flag}="))).collect();
     assert!(named.len() > 30 && wrong.is_empty(), "{wrong:?}");
@@ -107,7 +108,8 @@ fn help_has_the_common_flags_on_two_screens() {
         String::from_utf8(output.unwrap().stdout).unwrap()
     };
     for service in ["all", "sidecar", "store", "query", "query-frontend", "compact", "receive", "rule"] {
-        let (short, long) = (help(service, "--help"), help(service, "--help-long"));
+        let short = help(service, "--help");
+        let long = help(service, "--help-long");
         assert!(
             short.lines().count() < 80 && short.contains("--http-address") && short.contains("--help-long"),
             "{short}"

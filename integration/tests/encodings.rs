@@ -48,7 +48,8 @@ fn bucket(into: &Path) -> Vec<String> {
         }
         let old = BlockMeta::read(&from).unwrap();
         let labels = Labels::from_pairs([("src", "x")]);
-        let (source, files) = (Source(Source::SIDECAR.to_owned()), describe(&folder, false).unwrap());
+        let source = Source(Source::SIDECAR.to_owned());
+        let files = describe(&folder, false).unwrap();
         let meta = BlockMeta::new(old.ulid, old.range(), old.stats, &labels, source, files);
         std::fs::write(folder.join("meta.json"), meta.to_json()).unwrap();
         names.push(name);
@@ -119,8 +120,10 @@ async fn blocks_with_start_timestamps_give_the_results_for_the_listed_samples() 
 
     let mut options = EngineOptions::default();
     FEATURES.split(',').for_each(|feature| options.enable(feature).unwrap());
-    let (engine, storage) = (Engine::new(options).unwrap(), storage());
-    let (from, to) = (START.to_string(), END.to_string());
+    let engine = Engine::new(options).unwrap();
+    let storage = storage();
+    let from = START.to_string();
+    let to = END.to_string();
     let queries = INSTANT.map(|query| (query, false)).into_iter().chain(RANGE.map(|query| (query, true)));
     for (text, is_range) in queries {
         let wanted = wanted(&engine, &storage, text, is_range);

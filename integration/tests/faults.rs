@@ -96,7 +96,8 @@ async fn ask(world: &World, oracle: &mut Oracle, during: &str) -> Verdict {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_fault_leads_to_a_silently_incomplete_response() {
-    let (dir, target) = (tempfile::tempdir().unwrap(), ScrapeTarget::start(5).await.unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let target = ScrapeTarget::start(5).await.unwrap();
     let plan = Plan {
         targets: vec![target.addr()],
         query_args: vec!["--query.first-frame-timeout=1s".to_owned(), "--store.sd-dns-interval=1s".to_owned()],
@@ -113,7 +114,8 @@ async fn no_fault_leads_to_a_silently_incomplete_response() {
         let name = format!("{incident:?}");
         incident.begin(&mut world).await;
         world.dns.forget_asked();
-        let (mut answers, began) = (0, std::time::Instant::now());
+        let mut answers = 0;
+        let began = std::time::Instant::now();
         while answers < ANSWERS || !incident.has_taken_effect(&world) {
             ask(&world, &mut oracle, &name).await;
             answers += 1;

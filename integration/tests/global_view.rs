@@ -41,7 +41,8 @@ const QUERY: &str = "count by (cluster) (farview_linear)";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn responses_are_complete_or_report_missing_data() {
-    let (dir, target) = (tempfile::tempdir().unwrap(), ScrapeTarget::start(7).await.unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let target = ScrapeTarget::start(7).await.unwrap();
     let mut world = world(dir.path(), &[target.addr()], &["--farview.probe-interval=1s"]).await;
 
     // First with deduplication, then with separate replicas.
@@ -105,7 +106,8 @@ async fn responses_are_complete_or_report_missing_data() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn frozen_endpoints_are_reported_and_ejected() {
-    let (dir, target) = (tempfile::tempdir().unwrap(), ScrapeTarget::start(3).await.unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let target = ScrapeTarget::start(3).await.unwrap();
     let mut world = world(dir.path(), &[target.addr()], &[]).await;
     let both = |answer: &Answer| answer.is_complete() && clusters(answer) == ["east", "west"];
     until(&world, QUERY, &[], "both clusters", both).await;
@@ -131,7 +133,8 @@ async fn frozen_endpoints_are_reported_and_ejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn query_without_connected_endpoints_makes_responses_above_it_incomplete() {
-    let (dir, binary) = (tempfile::tempdir().unwrap(), farview_integration::binary().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let binary = farview_integration::binary().unwrap();
     let start = |name: &str, endpoint: std::net::SocketAddr| {
         let addresses = (free().unwrap(), free().unwrap());
         Farview::start(&binary, dir.path(), name, "query", addresses, &[format!("--endpoint={endpoint}")]).unwrap()
@@ -148,7 +151,8 @@ async fn query_without_connected_endpoints_makes_responses_above_it_incomplete()
 
 #[tokio::test]
 async fn sighup_is_ignored_and_simultaneous_signals_shut_down_gracefully() {
-    let (dir, binary) = (tempfile::tempdir().unwrap(), farview_integration::binary().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let binary = farview_integration::binary().unwrap();
     let mut query =
         Farview::start(&binary, dir.path(), "query", "query", (free().unwrap(), free().unwrap()), &[]).unwrap();
     query.ready().await.unwrap();

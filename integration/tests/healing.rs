@@ -62,7 +62,8 @@ async fn system_recovers_after_each_fault() {
     let requests = AtomicUsize::new(0);
     server.inject(move |_, _| (requests.fetch_add(1, Ordering::SeqCst) < 40).then_some(Fault::Refuse(503, None)));
     let queries = (0..20).map(|i| {
-        let (global, old) = (&world.global, &old);
+        let global = &world.global;
+        let old = &old;
         async move { ask(global, old, at + 3_600_000 * i, false).await }
     });
     let answers = futures::future::join_all(queries).await;
@@ -143,7 +144,9 @@ async fn system_recovers_after_each_fault() {
 #[tokio::test(flavor = "multi_thread")]
 async fn store_recovers_from_a_lost_volume_and_an_unwritable_data_directory() {
     let dir = tempfile::tempdir().unwrap();
-    let (folder, away, data) = (dir.path().join("bucket"), dir.path().join("away"), dir.path().join("data"));
+    let folder = dir.path().join("bucket");
+    let away = dir.path().join("away");
+    let data = dir.path().join("data");
     let config = farview_integration::blocks::folder_bucket(&folder);
     let metrics = BucketMetrics::register(&mut prometheus_client::registry::Registry::default());
     let bucket = BucketConfig::parse(&config, "test").unwrap().create(metrics).unwrap();

@@ -81,7 +81,8 @@ async fn queries_combine_data_of_buckets_and_prometheus() {
 #[tokio::test(flavor = "multi_thread")]
 async fn store_with_a_full_disk_works_from_memory() {
     let dir = tempfile::tempdir().unwrap();
-    let (bucket, data) = (dir.path().join("bucket"), dir.path().join("data"));
+    let bucket = dir.path().join("bucket");
+    let data = dir.path().join("data");
     let config = farview_integration::blocks::folder_bucket(&bucket);
     let objects = BucketConfig::parse(&config, "test").unwrap();
     let metrics = BucketMetrics::register(&mut prometheus_client::registry::Registry::default());

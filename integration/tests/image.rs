@@ -158,7 +158,8 @@ impl Container<'_> {
             all.extend(["--bind".to_owned(), text(folder), (*inside).to_owned()]);
         }
         all.extend(["--remount-ro", "/", "/usr/bin/farview", service].map(str::to_owned));
-        let (http, grpc) = (free().unwrap(), free().unwrap());
+        let http = free().unwrap();
+        let grpc = free().unwrap();
         all.extend([format!("--http-address={http}"), format!("--grpc-address={grpc}")]);
         all.extend(args.iter().map(|&arg| arg.to_owned()));
         let bwrap = tool("bubblewrap/usr/bin/bwrap").unwrap();

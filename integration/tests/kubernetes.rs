@@ -212,7 +212,8 @@ fn check_arguments(manifests: &Manifests) {
 /// Checks that every pod has probes, resource requests, a read-only root, spread constraints, and a disruption budget.
 fn check_pod_settings(manifests: &Manifests) {
     for pod in manifests.pods() {
-        let (name, spec) = (&pod.name, &pod.spec);
+        let name = &pod.name;
+        let spec = &pod.spec;
         assert!(spec["topologySpreadConstraints"].is_array(), "{name}");
         let budgets = manifests.kind("PodDisruptionBudget");
         let of_pod = |budget: &&serde_json::Value| {
@@ -400,9 +401,11 @@ const HISTORY: &str = "sum(mesh_requests_total)";
 /// Queries the global service continuously and checks every response. Returns how many were complete, and how many reported a missing
 /// replica.
 async fn ask(url: String, history: Arc<History>, stop: Arc<AtomicBool>) -> (usize, usize) {
-    let (mut whole, mut flagged) = (0, 0);
+    let mut whole = 0;
+    let mut flagged = 0;
     let time = history.time.to_string();
-    let (path, strict) = ("/api/v1/query", ("partial_response", "false"));
+    let path = "/api/v1/query";
+    let strict = ("partial_response", "false");
     let mut pace = tokio::time::interval(Duration::from_millis(100));
     while !stop.load(Ordering::Relaxed) {
         pace.tick().await;

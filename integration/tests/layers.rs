@@ -22,7 +22,8 @@ pub(crate) fn library_folders() -> Vec<String> {
 
 /// Returns the source files below a folder, without tests.
 fn modules(root: &Path, extensions: &[&str]) -> BTreeMap<Module, PathBuf> {
-    let (mut all, mut left) = (BTreeMap::new(), vec![root.to_owned()]);
+    let mut all = BTreeMap::new();
+    let mut left = vec![root.to_owned()];
     while let Some(path) = left.pop() {
         if path.is_dir() {
             left.extend(std::fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
@@ -40,7 +41,9 @@ fn modules(root: &Path, extensions: &[&str]) -> BTreeMap<Module, PathBuf> {
 
 /// Expands the braces of a `use` declaration.
 fn paths(tree: &str) -> Vec<String> {
-    let (mut all, mut prefixes, mut path) = (Vec::new(), vec![String::new()], String::new());
+    let mut all = Vec::new();
+    let mut prefixes = vec![String::new()];
+    let mut path = String::new();
     for letter in tree.chars() {
         match letter {
             '{' => prefixes.push(path.clone()),

@@ -76,7 +76,8 @@ fn each_setting_of_a_cluster_rolls_out_to_all_pods() {
 
 #[test]
 fn all_pods_that_use_the_bucket_get_tokens_of_azure() {
-    let (azure, label) = ([("objstore-s3", "objstore-azure")], "azure.workload.identity/use");
+    let azure = [("objstore-s3", "objstore-azure")];
+    let label = "azure.workload.identity/use";
     for pod in render("east", &azure).pods() {
         assert_eq!(pod.labels.contains_key(label), pod.spec.to_string().contains("--objstore."), "{}", pod.name);
     }

@@ -9,7 +9,9 @@ use farview_testkit::tls::Authority;
 #[tokio::test]
 async fn an_instance_with_a_certificate_of_another_ca_is_no_member() {
     let prometheus = Prometheus::builder().external_label("cluster", "east").start().await.unwrap();
-    let (dir, own, other) = (tempfile::tempdir().unwrap(), Authority::new().unwrap(), Authority::new().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let own = Authority::new().unwrap();
+    let other = Authority::new().unwrap();
     let file = |name: String, text: String| {
         std::fs::write(dir.path().join(&name), text).unwrap();
         dir.path().join(name).display().to_string()
@@ -17,7 +19,8 @@ async fn an_instance_with_a_certificate_of_another_ca_is_no_member() {
     let addresses = [(); 3].map(|()| free().unwrap());
     // All of them accept the clients of the first CA, so that only the check of the server can fail.
     let sidecars = [(0, &own), (1, &own), (2, &other)].map(|(n, authority)| {
-        let (name, identity) = (format!("sidecar-{n}"), authority.issue("any.test").unwrap());
+        let name = format!("sidecar-{n}");
+        let identity = authority.issue("any.test").unwrap();
         let mut args = vec![
             format!("--prometheus.url={}", prometheus.url()),
             format!("--grpc-server-tls-cert={}", file(format!("{n}.crt"), identity.cert)),
@@ -29,7 +32,8 @@ async fn an_instance_with_a_certificate_of_another_ca_is_no_member() {
         Farview::start(&binary, dir.path(), &name, "sidecar", (free().unwrap(), addresses[n]), &args).unwrap()
     });
     let found = poll("one member is found, and one refused", async || {
-        let (log, foreign) = (sidecars[0].log(), addresses[2].to_string());
+        let log = sidecars[0].log();
+        let foreign = addresses[2].to_string();
         let is_refused = log.lines().any(|line| line.contains(&foreign) && line.contains("certificate"));
         let duplicates = sidecars[0].metric("farview_sidecar_duplicated_identity", "").await.unwrap_or_default();
         if is_refused && duplicates == 1.0 { Ok(()) } else { Err(log) }
@@ -40,7 +44,8 @@ async fn an_instance_with_a_certificate_of_another_ca_is_no_member() {
 #[tokio::test]
 async fn services_of_neighbouring_steps_of_adding_tls_work_together() {
     let prometheus = Prometheus::builder().external_label("cluster", "east").start().await.unwrap();
-    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let authority = Authority::new().unwrap();
     let identity = authority.issue("farview").unwrap();
     let [cert, key, ca] =
         [("cert", identity.cert), ("key", identity.key), ("ca", authority.pem())].map(|(name, text)| {
@@ -56,7 +61,8 @@ async fn services_of_neighbouring_steps_of_adding_tls_work_together() {
         let client = if service == "query" { client + " --grpc-client-server-name=farview" } else { String::new() };
         let rollout = ["", "--farview.tls-rollout=accept", "--farview.tls-rollout=send", ""][step];
         args.extend(format!("{server} {client} {rollout}").split_whitespace().filter(|_| step > 0).map(str::to_owned));
-        let (binary, addresses) = (farview_integration::binary().unwrap(), (free().unwrap(), free().unwrap()));
+        let binary = farview_integration::binary().unwrap();
+        let addresses = (free().unwrap(), free().unwrap());
         Farview::start(&binary, dir.path(), &format!("{service}-{step}"), service, addresses, &args).unwrap()
     };
     let sidecars =

@@ -29,7 +29,8 @@ impl Load {
     fn on(services: &BTreeMap<&'static str, Arc<Service>>) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let clients = FAILURE_INTERVALS.map(|(cluster, every)| {
-            let (service, stop) = (Arc::clone(&services[cluster]), Arc::clone(&stop));
+            let service = Arc::clone(&services[cluster]);
+            let stop = Arc::clone(&stop);
             tokio::spawn(async move {
                 let mut pace = tokio::time::interval(Duration::from_millis(20));
                 let mut sent = 0;

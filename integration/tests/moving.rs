@@ -41,7 +41,8 @@ async fn import(bucket: &Path, name: &str, source: &str) -> String {
 
 /// Returns all samples of a selector, without the label `source`.
 async fn samples(url: &str, selector: &str) -> BTreeMap<String, Value> {
-    let (query, time) = (format!("{selector}[62d]"), (MONTHS.maxt / 1_000 + 1).to_string());
+    let query = format!("{selector}[62d]");
+    let time = (MONTHS.maxt / 1_000 + 1).to_string();
     let answer = Answer::get(url, "/api/v1/query", &[("query", &query), ("time", &time)]).await.unwrap();
     assert!(answer.status == 200 && answer.warnings().is_empty(), "{answer:?}");
     let entry = |series: &Value| {
@@ -65,7 +66,8 @@ fn openmetrics(all: &[Series]) -> String {
 }
 
 async fn victoria(dir: &Path, series: &[Series]) -> Farview {
-    let (program, address) = (tool("victoriametrics/usr/bin/victoria-metrics").unwrap(), free().unwrap());
+    let program = tool("victoriametrics/usr/bin/victoria-metrics").unwrap();
+    let address = free().unwrap();
     let data = format!("-storageDataPath={}", dir.join("victoria").display());
     let args = vec![format!("-httpListenAddr={address}"), data, "-retentionPeriod=100y".to_owned()];
     let mut server = Farview::start_as(&program, dir, "victoria", (address, address), args, BTreeMap::new()).unwrap();
@@ -84,7 +86,9 @@ async fn victoria(dir: &Path, series: &[Series]) -> Farview {
 #[tokio::test(flavor = "multi_thread")]
 async fn two_months_from_each_source_are_imported_once_and_can_be_read_out_again() {
     let dir = tempfile::tempdir().unwrap();
-    let (dir, bucket, history) = (dir.path(), dir.path().join("bucket"), dir.path().join("history"));
+    let dir = dir.path();
+    let bucket = dir.join("bucket");
+    let history = dir.join("history");
     let mut builder = Prometheus::builder().version(Version::Three);
     for block in MESH.write_blocks(&history, &[], 0, MONTHS, 18 * DAY).unwrap() {
         builder = builder.blocks(&history.join(block.ulid.to_string()));
@@ -96,7 +100,8 @@ async fn two_months_from_each_source_are_imported_once_and_can_be_read_out_again
     let victoria = victoria(dir, &floats).await;
     std::fs::write(dir.join("samples.txt"), openmetrics(&floats)).unwrap();
 
-    let (all, some) = ("__name__=~'.+'", format!("__name__=~'{REQUESTS}|{MEMORY}'"));
+    let all = "__name__=~'.+'";
+    let some = format!("__name__=~'{REQUESTS}|{MEMORY}'");
     let sources = [
         ("folder", format!("--from-folder={}", history.display()), all),
         ("read", format!("--from-remote-read={}", prometheus.url()), all),
@@ -138,11 +143,13 @@ async fn text(url: String) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_of_prometheus_get_true_values_through_a_frontend() {
-    let (dir, target) = (tempfile::tempdir().unwrap(), ScrapeTarget::start(3).await.unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let target = ScrapeTarget::start(3).await.unwrap();
     let builder = Prometheus::builder().external_label("cluster", "a\"b").interval(std::time::Duration::from_secs(1));
     let mut prometheus = builder.job("job", [target.addr()]).start().await.unwrap();
     let all = start(dir.path(), "all", &[format!("--prometheus.url={}", prometheus.url())]).await;
-    let (address, downstream) = (free().unwrap(), format!("--query-frontend.downstream-url={}", all.url()));
+    let address = free().unwrap();
+    let downstream = format!("--query-frontend.downstream-url={}", all.url());
     let args = ["query-frontend", &format!("--http-address={address}"), &downstream, "--tracing.config=type: JAEGER"];
     let args = args.map(str::to_owned).to_vec();
     let mut frontend =
@@ -175,7 +182,9 @@ async fn clients_of_prometheus_get_true_values_through_a_frontend() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_has_the_blocks_and_the_journal() {
     let dir = tempfile::tempdir().unwrap();
-    let (old, new, time) = (dir.path().join("old"), dir.path().join("new"), now() - 60_000);
+    let old = dir.path().join("old");
+    let new = dir.path().join("new");
+    let time = now() - 60_000;
     [&old, &new].into_iter().for_each(|folder| std::fs::create_dir(folder).unwrap());
     let (all, url) = start_all(&old, &[]).await;
     let backup = folder_bucket(&dir.path().join("backup"));

@@ -59,7 +59,8 @@ async fn installed_package_runs_the_first_query_of_the_readme() {
     let command = in_readme("farview all ").into_iter().skip(1);
     let command = command.map(|word| word.replace("http://localhost:9090", &prometheus.url())).collect::<Vec<_>>();
     assert!(command.contains(&format!("--prometheus.url={}", prometheus.url())), "{command:?}");
-    let (http, grpc) = (free().unwrap(), free().unwrap());
+    let http = free().unwrap();
+    let grpc = free().unwrap();
     let addresses = [format!("--http-address={http}"), format!("--grpc-address={grpc}")];
     let arguments = command.into_iter().chain(addresses).collect();
     let binary = root.join("usr/bin/farview");

@@ -114,9 +114,10 @@ fn rows(data: &Value) -> Vec<String> {
 async fn agree(own: &str, reference: &str, path: &str, params: &[(&str, &str)]) -> usize {
     let compare = async || {
         tokio::time::sleep(Duration::from_millis(200)).await;
-        let (own, reference) =
-            (Answer::get(own, path, params).await.unwrap(), Answer::get(reference, path, params).await.unwrap());
-        let (found, expected) = (rows(&own.json["data"]), rows(&reference.json["data"]));
+        let own = Answer::get(own, path, params).await.unwrap();
+        let reference = Answer::get(reference, path, params).await.unwrap();
+        let found = rows(&own.json["data"]);
+        let expected = rows(&reference.json["data"]);
         if found == expected && !found.is_empty() {
             return Ok(found.len());
         }
@@ -145,7 +146,8 @@ async fn samples_exemplars_and_metadata_of_prometheus_arrive_unchanged() {
     for version in Version::ALL {
         let dir = tempfile::tempdir().unwrap();
         let (all, url) = start_all(dir.path(), &[]).await;
-        let (own, target) = (free().unwrap(), ScrapeTarget::openmetrics(|t| services::metrics(0..1, t)).await.unwrap());
+        let own = free().unwrap();
+        let target = ScrapeTarget::openmetrics(|t| services::metrics(0..1, t)).await.unwrap();
         let native = format!(
             "- {{job_name: own, static_configs: [{{targets: ['{own}']}}], \
              metric_relabel_configs: [{{action: keep, source_labels: [__name__], regex: prometheus_http_request.*}}]}}\n"
@@ -223,7 +225,8 @@ async fn otlp_metrics_become_series_with_the_names_of_prometheus() {
 async fn late_samples_form_a_block_that_the_compactor_merges() {
     let dir = tempfile::tempdir().unwrap();
     let (mut all, url) = start_all(dir.path(), &["--no-farview.compaction"]).await;
-    let (bucket, window) = (dir.path().join("bucket"), (now() / 7_200_000 - 8) * 7_200_000);
+    let bucket = dir.path().join("bucket");
+    let window = (now() / 7_200_000 - 8) * 7_200_000;
     for times in [&[45, 15, 15, 60, 30, 75, 90, 105, 120][..], &[50, 45, 0]] {
         for seconds in times {
             push(&url, window + seconds * 1000).await;
@@ -278,8 +281,8 @@ impl Pushes {
             push(url, *started - 1000 * (acknowledged.len() as i64 + 1)).await;
             acknowledged.push(now());
         }
-        let (certain, all) =
-            (acknowledged.partition_point(|time| *time < now() - MAX_LAG) * SERIES, acknowledged.len() * SERIES);
+        let certain = acknowledged.partition_point(|time| *time < now() - MAX_LAG) * SERIES;
+        let all = acknowledged.len() * SERIES;
         let has_all = |answer: &Answer| {
             assert!(
                 count(answer) <= all && (count(answer) >= certain || !answer.is_complete()),
@@ -304,7 +307,8 @@ impl Cluster {
         ];
         let query = start(dir, "query", &args).await;
         let reference = Prometheus::builder().arg("--web.enable-remote-write-receiver").start().await.unwrap();
-        let (target, mut senders) = (ScrapeTarget::start(10).await.unwrap(), Vec::new());
+        let target = ScrapeTarget::start(10).await.unwrap();
+        let mut senders = Vec::new();
         let mesh = Mesh { workloads: 1, pods: 1, release_interval: 20_000, native: false, ..Mesh::SMALL };
         let pods = Target::start(mesh).await.unwrap();
         for version in Version::ALL {
@@ -338,7 +342,8 @@ impl Cluster {
     async fn compare(&self, dir: &Path, time: i64) {
         let Self { receivers, query, reference, senders, .. } = self;
         // Each sender has delivered all samples until that time when it has delivered a later one.
-        let (later, time) = (format!("count(timestamp(up{{job='plain'}}) > {time} + 1)"), time.to_string());
+        let later = format!("count(timestamp(up{{job='plain'}}) > {time} + 1)");
+        let time = time.to_string();
         query.until(&later, &[], "later samples", |answer| count(answer) == senders.len()).await.unwrap();
         let scraped = [("query", "{job!=''}[1d]"), ("time", time.as_str())];
         assert!(agree(&query.url(), &reference.url(), "/api/v1/query", &scraped).await >= 20 * senders.len());
@@ -491,10 +496,12 @@ async fn no_sample_is_lost_while_the_bucket_is_away() {
             };
             poll("each member has read the samples", has_read).await.unwrap();
         }
-        let (from, length) = (now(), seconds.parse::<i64>().unwrap() * 1000);
+        let from = now();
+        let length = seconds.parse::<i64>().unwrap() * 1000;
         server.inject(|_, _| Some(Fault::Refuse(500, None)));
         while now() - from < length {
-            let (asked, answer) = (now(), query.query(COUNT, &[]).await.unwrap());
+            let asked = now();
+            let answer = query.query(COUNT, &[]).await.unwrap();
             assert_eq!(count(&answer), pushes.acknowledged.len() * SERIES, "{answer:?}");
             assert!(asked - from < MAX_LAG + 1000 || !answer.is_complete(), "{answer:?}");
             tokio::time::sleep(Duration::from_millis(length as u64 / 100)).await;
@@ -525,7 +532,9 @@ async fn queries_are_told_that_the_bucket_refuses_writes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn queries_are_told_that_no_store_serves_the_blocks_of_a_receiver() {
     let dir = tempfile::tempdir().unwrap();
-    let (server, address, time) = (s3(dir.path()).await, free().unwrap(), now() - 4 * 3_600_000);
+    let server = s3(dir.path()).await;
+    let address = free().unwrap();
+    let time = now() - 4 * 3_600_000;
     let args = [
         format!("--objstore.config={}", server.yaml("bucket")),
         format!("--tsdb.path={}", dir.path().join("receive").display()),

@@ -43,7 +43,9 @@ fn difference(wanted: &Matrix, got: &Matrix, skipped: usize) -> Option<String> {
 /// right if it differs by less than 2 % from the recorded one. With `steady`, the median of the recorded steps is the true value, which is
 /// right as well.
 fn similarity(wanted: &Matrix, got: &Matrix, steady: bool) -> (usize, usize, usize) {
-    let (mut common, mut near, mut missing) = (0, 0, 0);
+    let mut common = 0;
+    let mut near = 0;
+    let mut missing = 0;
     for (labels, wanted) in wanted {
         let mut sorted: Vec<f64> = wanted.iter().map(|(_, value)| *value).collect();
         sorted.sort_by(f64::total_cmp);
@@ -81,7 +83,8 @@ async fn in_chosen_resolution<'a>(
 async fn recorded_range_queries_have_the_results_of_thanos() {
     let golden = golden();
     let binary = binary().unwrap();
-    let (mut compared, mut differ) = (0, Vec::new());
+    let mut compared = 0;
+    let mut differ = Vec::new();
     for world in ["plain", "dedup"] {
         let dir = tempfile::tempdir().unwrap();
         let bucket = golden.join(world).join("bucket");

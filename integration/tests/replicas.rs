@@ -83,7 +83,9 @@ async fn replicas_in_buckets_and_prometheus_are_deduplicated_by_every_service() 
     let start = |name: &str, service: &str, args: &[String]| {
         Farview::start(&binary, dir.path(), name, service, (free().unwrap(), free().unwrap()), args).unwrap()
     };
-    let (bucket, mut services, mut servers) = (dir.path().join("bucket"), Vec::new(), Vec::new());
+    let bucket = dir.path().join("bucket");
+    let mut services = Vec::new();
+    let mut servers = Vec::new();
     for replica in 0..2 {
         write(&bucket, &worlds, replica, base, TimeRange::new(0, CUTS.1));
         let data = dir.path().join(format!("blocks-{replica}"));
@@ -115,7 +117,8 @@ async fn replicas_in_buckets_and_prometheus_are_deduplicated_by_every_service() 
         let answer = query.until(&text, &[("time", &end)], "all cases", all).await.unwrap();
         let got = matrix(&answer, base);
         let range = TimeRange::new(last % 1_000 + 1, last);
-        let (mut differ, mut samples) = (Vec::new(), 0);
+        let mut differ = Vec::new();
+        let mut samples = 0;
         for (number, world) in worlds.iter().enumerate() {
             let wanted = expected(world, range);
             let got = got.get(&case(number)).cloned().unwrap_or_default();

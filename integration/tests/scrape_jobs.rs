@@ -42,7 +42,8 @@ fn texts(labels: Value) -> BTreeMap<String, String> {
 fn table() -> (Value, BTreeSet<Kept>) {
     let text = std::fs::read_to_string(repository().join("integration/kubernetes/scrape-jobs.yaml")).unwrap();
     let table: Value = serde_saphyr::from_str(&text).unwrap();
-    let (mut targets, mut kept) = (Vec::new(), BTreeSet::new());
+    let mut targets = Vec::new();
+    let mut kept = BTreeSet::new();
     for (row, target) in table["targets"].as_array().unwrap().iter().enumerate() {
         let meta = object(target["meta"].clone());
         let mut labels: Map<String, Value> =
@@ -84,7 +85,8 @@ async fn scrape_jobs_keep_and_label_only_their_own_targets() {
         if found == wanted {
             return Ok(());
         }
-        let (lost, unwanted) = (wanted.difference(&found), found.difference(&wanted));
+        let lost = wanted.difference(&found);
+        let unwanted = found.difference(&wanted);
         Err(format!("lost: {:#?}\nunwanted: {:#?}", lost.collect::<Vec<_>>(), unwanted.collect::<Vec<_>>()))
     });
     discovered.await.unwrap();

@@ -33,7 +33,8 @@ impl Secrets {
 
 /// Runs a service with verbose logging, requests all pages, and returns the complete output.
 async fn said(dir: &Path, service: &str, args: Vec<String>, environment: &[(&str, String)]) -> String {
-    let (http, grpc) = (free().unwrap(), free().unwrap());
+    let http = free().unwrap();
+    let grpc = free().unwrap();
     let own = [service.to_owned(), format!("--http-address={http}"), format!("--grpc-address={grpc}")];
     let everything = "--request.logging-config={options: {level: DEBUG, decision: {log_start: true, log_end: true}}}";
     let all = own.into_iter().chain(args).chain(["--log.level=debug".to_owned(), everything.to_owned()]).collect();
@@ -68,16 +69,19 @@ fn assert_no_secret(what: &str, text: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_output_contains_a_secret() {
-    let (dir, mut secrets) = (tempfile::tempdir().unwrap(), Secrets::default());
+    let dir = tempfile::tempdir().unwrap();
+    let mut secrets = Secrets::default();
     let closed = free().unwrap();
     let data = dir.path().display();
     let mut bucket = || {
-        let (access, secret) = (secrets.create(), secrets.create());
+        let access = secrets.create();
+        let secret = secrets.create();
         format!(
             "{{type: S3, config: {{bucket: b, endpoint: '{closed}', insecure: true, access_key: {access}, secret_key: {secret}}}}}"
         )
     };
-    let (of_sidecar, of_store) = (bucket(), bucket());
+    let of_sidecar = bucket();
+    let of_store = bucket();
     let tracing = |secret: String| {
         format!(
             "--tracing.config={{type: OTLP, config: {{client_type: grpc, insecure: true, endpoint: '{closed}', headers: {{authorization: {secret}}}}}}}"

@@ -139,7 +139,8 @@ fn page_of_metrics(services: &BTreeMap<&str, String>) {
             let lines = text.lines().filter_map(|line| line.strip_prefix(&format!("# {kind} "))?.split_once(' '));
             lines.map(|(name, rest)| (name.to_owned(), rest.trim_end_matches('.').to_owned())).collect()
         };
-        let (types, help) = (about("TYPE"), about("HELP"));
+        let types = about("TYPE");
+        let help = about("HELP");
         let row = |(name, kind): (&String, &String)| {
             let help = help.get(name).map_or("", String::as_str).replace('|', "\\|");
             format!("| `{name}` | {kind} | {help} |\n")
@@ -167,7 +168,8 @@ fn page_of_metrics(services: &BTreeMap<&str, String>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_of_alerts_and_dashboards_are_exported() {
     let dir = tempfile::tempdir().unwrap();
-    let (inbox, rule_file) = (Inbox::start(None).await.unwrap(), dir.path().join("global.yaml"));
+    let inbox = Inbox::start(None).await.unwrap();
+    let rule_file = dir.path().join("global.yaml");
     std::fs::write(&rule_file, "groups: [{name: g, interval: 1s, rules: [{alert: A, expr: vector(1)}]}]").unwrap();
     let ruler_args =
         Some(vec![format!("--rule-file={}", rule_file.display()), format!("--alertmanagers.url={}", inbox.url)]);
@@ -178,7 +180,8 @@ async fn metrics_of_alerts_and_dashboards_are_exported() {
     let long_ago = (archive.archived.mint / 1_000 + 86_400).to_string();
     // The global query service learns from the next Info request what the clusters' query services have found.
     let counted = |answer: &Answer| answer.is_complete() && !answer.vector().is_empty();
-    let (query, time) = ("count(mesh_requests_total)", [("time", long_ago.as_str())]);
+    let query = "count(mesh_requests_total)";
+    let time = [("time", long_ago.as_str())];
     world.global.until(query, &time, "a result from the stores", counted).await.unwrap();
     let range = [("query", "up"), ("start", long_ago.as_str()), ("end", long_ago.as_str()), ("step", "60")];
     for query in [&world.global, &world.clusters[0].query] {

@@ -58,12 +58,12 @@ async fn wait_for_finding(query: &Farview, text: &str) {
 
 #[tokio::test]
 async fn every_member_accepts_the_known_series_of_an_exploding_metric_and_its_label_is_named() {
-    let (dir, dns) = (tempfile::tempdir().unwrap(), DnsServer::start().await.unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let dns = DnsServer::start().await.unwrap();
     let (receivers, query) =
         three(dir.path(), &dns, &["--receive.limits-config=write: {default: {head_series_limit: 200}}"]).await;
-    let (start, requests) = (now() - 60_000, |time, ids: std::ops::Range<i64>| {
-        gauge("bad", time, ids.map(|id| ("request", id.to_string())))
-    });
+    let start = now() - 60_000;
+    let requests = |time, ids: std::ops::Range<i64>| gauge("bad", time, ids.map(|id| ("request", id.to_string())));
     push(&receivers.url, start).await;
     assert_eq!(send(&receivers.url, &[], &requests(start + 1, 0..400)).await, "200 {}");
     let is_named = |member: &Farview| member.log().contains("has too many values");
@@ -85,8 +85,10 @@ async fn every_member_accepts_the_known_series_of_an_exploding_metric_and_its_la
 
 #[tokio::test]
 async fn three_members_are_leaves_and_add_up_repeated_deltas() {
-    let (dir, dns) = (tempfile::tempdir().unwrap(), DnsServer::start().await.unwrap());
-    let ((receivers, query), start) = (three(dir.path(), &dns, &[]).await, (now() / 1_000 - 600) * 1_000);
+    let dir = tempfile::tempdir().unwrap();
+    let dns = DnsServer::start().await.unwrap();
+    let (receivers, query) = three(dir.path(), &dns, &[]).await;
+    let start = (now() / 1_000 - 600) * 1_000;
     for step in (0..30).chain([7, 7, 20]) {
         let [from, to] = [step, step + 1].map(|step| (start + step * 10_000) * 1_000_000);
         let point = |n: i64| json!({"startTimeUnixNano": from, "timeUnixNano": to, "asInt": 1 + step % 3, "attributes": [{"key": "n", "value": {"intValue": n}}]});
@@ -118,7 +120,8 @@ async fn three_members_are_leaves_and_add_up_repeated_deltas() {
 
 #[tokio::test]
 async fn strict_queries_succeed_while_two_of_three_members_shut_down() {
-    let (dir, dns) = (tempfile::tempdir().unwrap(), DnsServer::start().await.unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let dns = DnsServer::start().await.unwrap();
     let (mut receivers, query) = three(dir.path(), &dns, &["--farview.drain-delay=8s"]).await;
     push(&receivers.url, now()).await;
     wait_for_pushes(&query, 1).await;
@@ -160,7 +163,8 @@ fn start_member(dir: &Path, n: usize, (writes, grpc): (SocketAddr, SocketAddr), 
 
 #[tokio::test]
 async fn series_that_a_member_has_handed_over_are_found_or_reported() {
-    let (dir, ports) = (tempfile::tempdir().unwrap(), [(); 4].map(|()| free().unwrap()));
+    let dir = tempfile::tempdir().unwrap();
+    let ports = [(); 4].map(|()| free().unwrap());
     let senders = [(); 4].map(|()| free().unwrap());
     let member = |n: usize, journal: &str, siblings: &[SocketAddr]| {
         let mut own = vec![
@@ -172,7 +176,8 @@ async fn series_that_a_member_has_handed_over_are_found_or_reported() {
         start_member(dir.path(), n, (senders[n], ports[n]), &own)
     };
     // Two receivers may have the same series, so that the query service asks them which one does.
-    let ([mut other, mut first], time) = ([member(0, "other", &[]), member(1, "shared", &ports[1..])], now());
+    let [mut other, mut first] = [member(0, "other", &[]), member(1, "shared", &ports[1..])];
+    let time = now();
     for (n, receiver) in [&mut other, &mut first].into_iter().enumerate() {
         receiver.ready().await.unwrap();
         push(&format!("http://{}", senders[n]), time - 60_000 * n as i64).await;
@@ -193,7 +198,8 @@ async fn series_that_a_member_has_handed_over_are_found_or_reported() {
 
 #[tokio::test]
 async fn answers_say_that_members_have_different_labels() {
-    let (dir, ports) = (tempfile::tempdir().unwrap(), [free().unwrap(), free().unwrap()]);
+    let dir = tempfile::tempdir().unwrap();
+    let ports = [free().unwrap(), free().unwrap()];
     let senders = [free().unwrap(), free().unwrap()];
     let member = |n: usize| {
         let own = [format!("--label=receiver=\"r{n}\""), format!("--farview.receive-service={}", ports[1 - n])];
@@ -216,7 +222,8 @@ async fn answers_say_that_members_have_different_labels() {
 #[tokio::test]
 async fn the_doctor_names_senders_with_equal_labels_and_unknown_replicas() {
     let dir = tempfile::tempdir().unwrap();
-    let ((all, url), time) = (start_all(dir.path(), &[]).await, now());
+    let (all, url) = start_all(dir.path(), &[]).await;
+    let time = now();
     for (address, time) in [("192.0.2.1", time), ("192.0.2.2", time - 700)] {
         let replicas = ["a", "b"].into_iter().map(|name| ("agent_replica", name.to_owned()));
         assert_eq!(send(&url, &[("X-Forwarded-For", address)], &gauge("up", time, replicas)).await, "200 {}");
@@ -239,7 +246,8 @@ async fn users_of_one_process_see_only_their_tenants() {
     std::fs::write(dir.path().join("access.yml"), users).unwrap();
     let (all, url) =
         start_all(dir.path(), &[&format!("--farview.access-file={}", dir.path().join("access.yml").display())]).await;
-    let (one, two) = ("Bearer 1", "Basic dHdvOjI=");
+    let one = "Bearer 1";
+    let two = "Basic dHdvOjI=";
     for (user, help) in [(one, "of a"), (two, "of b")] {
         let metric = json!({"name": "m", "description": help, "gauge": {"dataPoints": [{"timeUnixNano": now() * 1_000_000, "asInt": 1}]}});
         assert_eq!(send(&url, &[("Authorization", user)], &request(metric)).await, "200 {}");
@@ -251,8 +259,8 @@ async fn users_of_one_process_see_only_their_tenants() {
         format!("{} {}", response.status().as_u16(), response.text().await.unwrap())
     };
     until("the second tenant has its metric", async || get(two, "", "/api/v1/metadata").await.contains("of b")).await;
-    let (metadata, tenants) =
-        (get(one, "", "/api/v1/metadata").await, get(one, "", "/api/v1/label/tenant_id/values").await);
+    let metadata = get(one, "", "/api/v1/metadata").await;
+    let tenants = get(one, "", "/api/v1/label/tenant_id/values").await;
     assert!(
         metadata.contains("of a") && !metadata.contains("of b") && tenants.contains(r#"["a"]"#),
         "{metadata} {tenants}"

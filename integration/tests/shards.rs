@@ -122,7 +122,8 @@ async fn queries_stay_correct_while_stores_leave_and_join() {
     .await
     .unwrap();
 
-    let (stop, asked) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let asked = Arc::new(AtomicUsize::new(0));
     let asking = tokio::spawn(ask(query, Arc::clone(&stop), Arc::clone(&asked)));
     let loads = |stores: &Stores| {
         let stores = stores.all[..4].iter().map(|store| format!("{}/metrics", store.url())).collect::<Vec<_>>();
@@ -191,12 +192,14 @@ async fn replicas_move_into_one_slot_without_a_gap_during_an_update() {
     let config = farview_integration::blocks::folder_bucket(&dir.path().join("bucket"));
     let metrics = BucketMetrics::register(&mut prometheus_client::registry::Registry::default());
     let bucket = BucketConfig::parse(&config, "test").unwrap().create(metrics).unwrap();
-    let (range, mut blocks) = (TimeRange::new(START, START + 3_600_000), 0);
+    let range = TimeRange::new(START, START + 3_600_000);
+    let mut blocks = 0;
     for (cluster, replica) in (0..16).flat_map(|n| ["a", "b"].map(|replica| (format!("c{n}"), replica))) {
         let labels = [("cluster", cluster.as_str()), ("replica", replica)];
         blocks += history::write(&bucket, &dir.path().join("stage"), &labels, 0, range).await.unwrap();
     }
-    let (binary, addresses) = (farview_integration::binary().unwrap(), [(); 4].map(|()| free().unwrap()));
+    let binary = farview_integration::binary().unwrap();
+    let addresses = [(); 4].map(|()| free().unwrap());
     let previous = std::env::var_os("FARVIEW_PREVIOUS").map(std::path::PathBuf::from);
     let start = |n: usize, is_updated: bool| {
         let mut args = vec![
@@ -219,7 +222,8 @@ async fn replicas_move_into_one_slot_without_a_gap_during_an_update() {
     stores.wait_until_settled().await;
     let mut args = addresses.map(|address| format!("--endpoint={address}")).to_vec();
     args.extend(["--query.replica-label=replica".to_owned(), "--farview.probe-interval=1s".to_owned()]);
-    let (text, time) = (format!("count({})", Metric::Connections.name()), seconds(START + 1_800_000));
+    let text = format!("count({})", Metric::Connections.name());
+    let time = seconds(START + 1_800_000);
     let mut queries = Vec::new();
     for (n, binary) in [&binary].into_iter().chain(&previous).enumerate() {
         let at = (free().unwrap(), free().unwrap());
@@ -313,7 +317,8 @@ async fn queries_report_a_store_that_is_still_loading() {
         Farview::start(&binary, dir.path(), "query", "query", (free().unwrap(), free().unwrap()), &args).unwrap();
     query.ready().await.unwrap();
 
-    let (text, time) = (format!("count({})", Metric::Connections.name()), seconds(START + DAY / 2));
+    let text = format!("count({})", Metric::Connections.name());
+    let time = seconds(START + DAY / 2);
     let early = query.query(&text, &[("time", &time)]).await.unwrap();
     assert!(early.vector().is_empty() && !early.is_complete() && !early.warnings().is_empty(), "{early:?}");
     server.heal();

@@ -47,7 +47,8 @@ const PATHS: [&str; 19] = [
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_api_shows_data_of_another_tenant() {
-    let (mut metrics, mut rules) = (String::new(), "groups:\n".to_owned());
+    let mut metrics = String::new();
+    let mut rules = "groups:\n".to_owned();
     for t in TENANTS {
         let labels = format!("tenant_id=\"{t}\",owner=\"secret-of-{t}\"");
         metrics +=

@@ -138,7 +138,8 @@ async fn sampled_or_forced_queries_are_traced_from_caller_to_prometheus() {
         let found = trace.iter().find(|span| span.service == service && span.name == name);
         found.unwrap_or_else(|| panic!("no span {name} of {service} in {trace:#?}"))
     };
-    let (evaluation, call) = (find("ask", "evaluate"), find("ask", "thanos.Store/Series"));
+    let evaluation = find("ask", "evaluate");
+    let call = find("ask", "thanos.Store/Series");
     assert_eq!((evaluation.attributes["query"].as_str(), &call.parent), ("up", &evaluation.id));
     assert_eq!(call.attributes["server.address"], sidecar.grpc.to_string());
     assert_eq!(find("farview-sidecar", "thanos.Store/Series").parent, call.id);
@@ -153,7 +154,8 @@ async fn sampled_or_forced_queries_are_traced_from_caller_to_prometheus() {
     assert!(trace.iter().all(|span| !span.parent.is_empty() || span.service == "front"), "{trace:#?}");
 
     // A trace that the caller has started.
-    let (theirs, parent) = ("0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331");
+    let theirs = "0af7651916cd43dd8448eb211c80319c";
+    let parent = "b7ad6b7169203331";
     assert_eq!(ask("traceparent", &format!("00-{theirs}-{parent}-01")).await.as_deref(), Some(theirs));
     let trace = collector.trace(theirs, &["ask", "farview-sidecar"]).await;
     let first = trace.iter().find(|span| span.name == "GET query").unwrap();

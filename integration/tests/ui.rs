@@ -109,7 +109,8 @@ impl Browser {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ui_answers_queries_and_shows_missing_data() {
-    let (dir, hostile) = (tempfile::tempdir().unwrap(), ScrapeTarget::saying(HOSTILE).await.unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let hostile = ScrapeTarget::saying(HOSTILE).await.unwrap();
     let fails_since = Arc::new(OnceLock::new());
     let since = Arc::clone(&fails_since);
     let pods = ScrapeTarget::openmetrics(move |t| shop(t, since.get().copied())).await.unwrap();
@@ -173,7 +174,8 @@ async fn ui_answers_queries_and_shows_missing_data() {
     world.global.until(count, &[], "east alone", east).await.unwrap();
     browser.test("missing", &url).await;
 
-    let (binary, addresses) = (farview_integration::binary().unwrap(), (free().unwrap(), free().unwrap()));
+    let binary = farview_integration::binary().unwrap();
+    let addresses = (free().unwrap(), free().unwrap());
     let mut alone = Farview::start(&binary, dir.path(), "alone", "query", addresses, &[]).unwrap();
     alone.ready().await.unwrap();
     browser.test("alone", &alone.url()).await;

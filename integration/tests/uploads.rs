@@ -44,7 +44,8 @@ fn blocks(root: &Path) -> BTreeMap<String, BTreeMap<PathBuf, Vec<u8>>> {
 
 /// Checks that all visible blocks in the bucket are complete. Returns their number.
 fn check_uploaded_blocks(bucket: &Path, local: &Path) -> usize {
-    let (there, here) = (blocks(bucket), blocks(local));
+    let there = blocks(bucket);
+    let here = blocks(local);
     // Uploads write meta.json last, so a block becomes visible only when it is complete.
     let visible = there.iter().filter(|(_, files)| files.contains_key(Path::new("meta.json")));
     visible
@@ -94,7 +95,8 @@ async fn sidecar_killed_during_an_upload_loses_no_block_and_leaves_no_partial_on
     };
     // Uploading a block takes three writes. At one of them the server either hangs, or writes the object without responding.
     for life in 0..KILLS {
-        let (step, reached) = (life % 3, Arc::new(AtomicUsize::new(0)));
+        let step = life % 3;
+        let reached = Arc::new(AtomicUsize::new(0));
         let fault = if life % 2 == 0 { Fault::Hang } else { Fault::Mute };
         let writes = Arc::clone(&reached);
         server.inject(move |method, _| {

@@ -83,7 +83,8 @@ fn suggest(installation: &Installation, binary: &Path) {
     println!("  curl -s '{url}/api/v1/query?query=up&completeness=true'");
     println!("  curl -s '{url}/api/v1/stores'");
     let query = format!("query=sum+by+(destination_service_name)+(rate({REQUESTS}\\[1h\\]))");
-    let (start, end) = ((history.mint + DAY).min(history.maxt) / 1_000, history.maxt / 1_000);
+    let start = (history.mint + DAY).min(history.maxt) / 1_000;
+    let end = history.maxt / 1_000;
     println!("  curl -s '{url}/api/v1/query_range?{query}&start={start}&end={end}&step=1d'");
     println!("  {} doctor --url={url}", binary.display());
     for (container, page) in

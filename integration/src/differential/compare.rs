@@ -33,7 +33,8 @@ impl fmt::Display for Side {
 /// Returns a description of the difference between two results, if there is one.
 pub(super) fn difference(ours: &Side, theirs: &Side, query: &str) -> Option<String> {
     if ours.error.is_some() || theirs.error.is_some() {
-        let (ours, theirs) = (ours.error.as_deref().map(in_order), theirs.error.as_deref().map(in_order));
+        let ours = ours.error.as_deref().map(in_order);
+        let theirs = theirs.error.as_deref().map(in_order);
         let matching = |error: &str| {
             ["found duplicate series", "multiple matches for labels", "same labelset"]
                 .iter()
@@ -94,7 +95,8 @@ fn by_labels(list: &Json) -> BTreeMap<String, &Json> {
 }
 
 fn series(ours: &Json, theirs: &Json) -> Option<String> {
-    let (ours, theirs) = (by_labels(ours), by_labels(theirs));
+    let ours = by_labels(ours);
+    let theirs = by_labels(theirs);
     if let Some(labels) = ours.keys().find(|labels| !theirs.contains_key(*labels)) {
         return Some(format!("only ours has {labels}"));
     }

@@ -92,7 +92,8 @@ fn times(rng: &mut StdRng) -> Vec<i64> {
 }
 
 fn counter(rng: &mut StdRng) -> Samples {
-    let (mut value, mut floats) = (f64::from(rng.random_range(0..100)), Vec::new());
+    let mut value = f64::from(rng.random_range(0..100));
+    let mut floats = Vec::new();
     let whole = rng.random_bool(0.7);
     for t in times(rng) {
         if rng.random_bool(0.01) {
@@ -124,7 +125,8 @@ fn gauge(rng: &mut StdRng) -> Samples {
 
 /// Small integers that remain constant for a while, which results in many ties.
 fn steps(rng: &mut StdRng) -> Samples {
-    let (mut value, mut floats) = (0.0, Vec::new());
+    let mut value = 0.0;
+    let mut floats = Vec::new();
     for t in times(rng) {
         if rng.random_bool(0.1) {
             value = f64::from(rng.random_range(-2..4));
@@ -139,7 +141,8 @@ fn constant(value: f64) -> Samples {
 }
 
 fn gappy(rng: &mut StdRng) -> Samples {
-    let (mut floats, mut there) = (Vec::new(), true);
+    let mut floats = Vec::new();
+    let mut there = true;
     for t in times(rng) {
         if rng.random_bool(0.03) {
             if there && rng.random_bool(0.6) {
@@ -177,8 +180,10 @@ fn native(rng: &mut StdRng, gauge: bool) -> Samples {
     let mut histograms = Vec::new();
     let schema = rng.random_range(-1..3);
     // Start with large counts, because the extrapolation of native histograms towards zero changed after Prometheus 3.5.
-    let (mut positive, mut negative) = ([200.0_f64; 6], [200.0_f64; 3]);
-    let (mut zero, mut sum) = (0.0, 0.0);
+    let mut positive = [200.0_f64; 6];
+    let mut negative = [200.0_f64; 3];
+    let mut zero = 0.0;
+    let mut sum = 0.0;
     for t in times(rng) {
         if gauge || rng.random_bool(0.01) {
             (positive, negative, zero, sum) = ([200.0; 6], [200.0; 3], 0.0, 0.0);
@@ -205,7 +210,9 @@ fn native(rng: &mut StdRng, gauge: bool) -> Samples {
 }
 
 fn custom(rng: &mut StdRng) -> Samples {
-    let (mut histograms, mut buckets, mut sum) = (Vec::new(), [500.0_f64; 4], 0.0);
+    let mut histograms = Vec::new();
+    let mut buckets = [500.0_f64; 4];
+    let mut sum = 0.0;
     // Prometheus supports different custom bounds only since version 3.8.
     let bounds: Arc<[f64]> = [1.0, 2.0, 5.0].into();
     for t in times(rng) {

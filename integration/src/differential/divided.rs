@@ -60,7 +60,8 @@ impl Divided {
     /// Evaluates a query over all data and over the parts. Returns the difference of the results, if there is one.
     pub fn ask(&self, question: Question) -> Option<Difference> {
         let ask = |source: &dyn Queryable| side(evaluate(&self.engine, source, &question), &question.text);
-        let (whole, divided) = (ask(&*self.block), ask(self));
+        let whole = ask(&*self.block);
+        let divided = ask(self);
         // Prometheus does not check for duplicates if the other side of an operator is empty, which may be the case in each part.
         if divided.error.is_none() && whole.error.as_ref().is_some_and(|error| error.contains("found duplicate series"))
         {

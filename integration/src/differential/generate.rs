@@ -59,7 +59,8 @@ impl Iterator for Questions {
         let text = match self.rng.random_range(0..if instant { 20 } else { 1 }) {
             1 | 2 => format!("{}({text})", self.word(&["sort", "sort_desc"])),
             3 => {
-                let (name, label) = (self.word(&["sort_by_label", "sort_by_label_desc"]), self.word(LABELS));
+                let name = self.word(&["sort_by_label", "sort_by_label_desc"]);
+                let label = self.word(LABELS);
                 format!("{name}({text}, \"{label}\", \"instance\")")
             }
             4 => self.matrix(depth),
@@ -74,7 +75,8 @@ impl Iterator for Questions {
         // In Prometheus 3.5, `info` returns wrong labels at steps where an input series has no sample.
         // The test series start and end at different times, so these queries stay a minute away from both ends of the data.
         let inside = |t: i64| if text.contains("info(") { t.clamp(START + 60_000, START + LENGTH - 60_000) } else { t };
-        let (start, end) = (inside(start), inside(end));
+        let start = inside(start);
+        let end = inside(end);
         Some(Question { text, start, end, step })
     }
 }
@@ -243,7 +245,8 @@ impl Questions {
 
     fn matrix(&mut self, depth: u32) -> String {
         if depth == 0 || self.chance(4, 5) {
-            let (selector, range) = (self.selector(), self.range());
+            let selector = self.selector();
+            let range = self.range();
             // Parentheses are needed, because a following operator would belong to the duration. Errors in it have other texts in
             // Prometheus 3.5.
             if self.chance(1, 30) {
@@ -251,7 +254,8 @@ impl Questions {
             }
             return format!("{selector}[{range}]{}", self.modifiers());
         }
-        let (inner, range) = (self.vector(depth - 1), self.range());
+        let inner = self.vector(depth - 1);
+        let range = self.range();
         let step = if self.chance(1, 4) { "" } else { self.word(&["13s", "30s", "1m", "10 * 6", "1m - 47s"]) };
         format!("({inner})[{range}:{step}]{}", self.modifiers())
     }
@@ -263,7 +267,8 @@ impl Questions {
             3 => format!("scalar({})", self.vector(depth - 1)),
             4 => "pi()".to_owned(),
             5 => {
-                let (a, b) = (self.scalar(depth - 1), self.scalar(depth - 1));
+                let a = self.scalar(depth - 1);
+                let b = self.scalar(depth - 1);
                 format!("({a} {} {b})", self.word(&["+", "-", "*", "/", "%", "^", "== bool", "< bool"]))
             }
             _ => format!("-({})", self.scalar(depth - 1)),
@@ -317,12 +322,14 @@ impl Questions {
         ];
         match self.rng.random_range(0..14) {
             2 => {
-                let (matrix, factors) = (self.matrix(depth - 1), self.word(&["0.3, 0.6", "0.99, 0.01", "0.5, 0.5"]));
+                let matrix = self.matrix(depth - 1);
+                let factors = self.word(&["0.3, 0.6", "0.99, 0.01", "0.5, 0.5"]);
                 format!("double_exponential_smoothing({matrix}, {factors})")
             }
             // Use series without NaN, which Prometheus 3.5 includes when sorting.
             3 => {
-                let (selector, range) = (self.word(&["level", "requests_total"]), self.range());
+                let selector = self.word(&["level", "requests_total"]);
+                let range = self.range();
                 format!("mad_over_time({selector}[{range}]{})", self.modifiers())
             }
             0 => {
@@ -331,11 +338,13 @@ impl Questions {
                 format!("quantile_over_time({quantile}, {matrix})")
             }
             1 => {
-                let (matrix, seconds) = (self.matrix(depth - 1), self.number());
+                let matrix = self.matrix(depth - 1);
+                let seconds = self.number();
                 format!("predict_linear({matrix}, {seconds})")
             }
             _ => {
-                let (mut name, matrix) = (self.word(FUNCTIONS), self.matrix(depth - 1));
+                let mut name = self.word(FUNCTIONS);
+                let matrix = self.matrix(depth - 1);
                 if self.delayed_names && name == "last_over_time" && matrix.contains(':') {
                     // Within subqueries, Prometheus 3.5 forgets which names are to be removed.
                     name = "max_over_time";
@@ -359,12 +368,15 @@ impl Questions {
             }
             1 => {
                 // Which of several equal values are selected depends on the order of the series, which is random after other functions.
-                let (name, k) = (self.word(&["topk", "bottomk"]), self.rng.random_range(-1..5));
-                let (selector, modifiers) = (self.selector(), self.modifiers());
+                let name = self.word(&["topk", "bottomk"]);
+                let k = self.rng.random_range(-1..5);
+                let selector = self.selector();
+                let modifiers = self.modifiers();
                 format!("{name}{grouping} ({k}, {selector}{modifiers})")
             }
             3 => {
-                let (selector, modifiers) = (self.selector(), self.modifiers());
+                let selector = self.selector();
+                let modifiers = self.modifiers();
                 match self.rng.random_range(0..5) {
                     0 | 1 => {
                         let k = self.rng.random_range(-1..5);
@@ -400,11 +412,13 @@ impl Questions {
             4 => {
                 // In Prometheus 3.5, the first step determines whether the name is removed.
                 let sets: &[_] = if self.delayed_names { &["and", "unless"] } else { &["and", "unless", "or"] };
-                let (set, on) = (self.word(sets), self.matching());
+                let set = self.word(sets);
+                let on = self.matching();
                 format!("{a} {set}{on} {}", self.vector(depth - 1))
             }
             5 => {
-                let (side, more) = (self.word(&["group_left", "group_right"]), self.word(&["", "version", "code"]));
+                let side = self.word(&["group_left", "group_right"]);
+                let more = self.word(&["", "version", "code"]);
                 let b = self.vector(depth - 1);
                 format!("{a} {op}{bool} on (job, instance) {side} ({more}) {b}")
             }
@@ -413,7 +427,8 @@ impl Questions {
                 format!("{a} {op}{bool} {a}")
             }
             _ => {
-                let (on, b) = (self.matching(), self.vector(depth - 1));
+                let on = self.matching();
+                let b = self.vector(depth - 1);
                 format!("{a} {op}{bool}{on} {b}")
             }
         }
@@ -494,11 +509,13 @@ impl Questions {
             return format!("info({inner}{data})");
         }
         let inner = self.vector(depth - 1);
-        let (to, from) = (self.word(&["new", "job", "code"]), self.word(LABELS));
+        let to = self.word(&["new", "job", "code"]);
+        let from = self.word(LABELS);
         if self.chance(1, 3) {
             return format!("label_join({inner}, \"{to}\", \"-\", \"job\", \"{from}\")");
         }
-        let (value, pattern) = (self.word(&["x", "$1", "", "${1}y"]), self.word(&["(.*)", "a(.*)", "(.).*", ""]));
+        let value = self.word(&["x", "$1", "", "${1}y"]);
+        let pattern = self.word(&["(.*)", "a(.*)", "(.).*", ""]);
         format!("label_replace({inner}, \"{to}\", \"{value}\", \"{from}\", \"{pattern}\")")
     }
 }

@@ -38,8 +38,10 @@ pub(super) async fn archive(
     if range.is_empty() {
         return Ok(());
     }
-    let (folder, scratch) = (tempfile::tempdir()?, tempfile::tempdir()?);
-    let (config, bucket) = (folder_bucket(folder.path()), folder.path().to_owned());
+    let folder = tempfile::tempdir()?;
+    let scratch = tempfile::tempdir()?;
+    let config = folder_bucket(folder.path());
+    let bucket = folder.path().to_owned();
     let write = move || {
         let border = range.maxt + 1 - WITH_HISTOGRAMS;
         let older = windows(TimeRange::new(range.mint, border - 1), LARGEST);
@@ -98,7 +100,8 @@ fn recorded(mesh: Mesh, range: TimeRange) -> Vec<Series> {
     let timestamps: Vec<i64> =
         windows(range, RECORDED_EVERY).map(|window| window.mint).filter(|t| t % RECORDED_EVERY == 0).collect();
     let of_workload = |workload: usize| {
-        let (name, namespace) = (Mesh::name(workload), Mesh::namespace(workload));
+        let name = Mesh::name(workload);
+        let namespace = Mesh::namespace(workload);
         let labels = Labels::from_pairs([
             (METRIC_NAME, "slo:sli_error:ratio_rate1h"),
             ("destination_service_name", &name),

@@ -51,7 +51,8 @@ impl Target {
         let address = ports::free()?;
         let list = async move || {
             let pods = mesh.pods(present()).into_iter().map(|pod| {
-                let (app, namespace) = (Mesh::name(pod.workload), Mesh::namespace(pod.workload));
+                let app = Mesh::name(pod.workload);
+                let namespace = Mesh::namespace(pod.workload);
                 discovered(address, [&app, &namespace, &pod.name, &pod.instance])
             });
             Json(pods.collect::<Value>())

@@ -61,7 +61,9 @@ impl Service {
             .route("/ok", get(|| async { "done" }))
             .route("/fail", get(|| async { StatusCode::SERVICE_UNAVAILABLE }));
         let application = serve(&mut servers, application).await?;
-        let (mut istio, mut istiod, mut linkerd) = (Registry::default(), Registry::default(), Registry::default());
+        let mut istio = Registry::default();
+        let mut istiod = Registry::default();
+        let mut linkerd = Registry::default();
         let telemetry = Telemetry::register(&mut istio, &mut istiod, &mut linkerd);
         let exporters = [
             serve(&mut servers, exporter("/stats/prometheus", istio)).await?,

@@ -507,7 +507,8 @@ impl PodEnvironment<'_> {
 /// Replaces paths that are mounted in a container with folders of this machine. Replaced text is not processed again. The longest path must
 /// come first in `mounts`.
 fn replace_mounted_paths(text: &str, mounts: &[(String, PathBuf)]) -> String {
-    let (mut done, mut rest) = (String::new(), text);
+    let mut done = String::new();
+    let mut rest = text;
     while let Some(first) = rest.chars().next() {
         // `/prometheus.yaml` does not contain the path `/prometheus`.
         let ends = |rest: &str| !rest.starts_with(|c: char| c.is_alphanumeric() || matches!(c, '.' | '-' | '_'));
@@ -531,7 +532,8 @@ fn replace_mounted_paths(text: &str, mounts: &[(String, PathBuf)]) -> String {
 
 /// Replaces Kubernetes' service discovery with a file of targets and their URL, if any, and shortens all intervals.
 fn adapt_prometheus_config(yaml: &str, place: &PodEnvironment<'_>) -> anyhow::Result<String> {
-    let (targets, url) = (place.targets(), place.target_url);
+    let targets = place.targets();
+    let url = place.target_url;
     let mut file: Value = serde_saphyr::from_str(yaml)?;
     for list in ["/scrape_configs", "/alerting/alertmanagers"] {
         for job in file.pointer_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {

@@ -123,10 +123,12 @@ struct Services {
 
 impl World {
     async fn start(seed: u64) -> (Self, Services) {
-        let (stage, now) = (Stage::new(), unix_millis(SystemTime::now()) / MINUTE * MINUTE);
+        let stage = Stage::new();
+        let now = unix_millis(SystemTime::now()) / MINUTE * MINUTE;
         let head = TimeRange::new(now - 80 * MINUTE, now);
         let on_disk = TimeRange::new(head.mint - 4 * HOUR, head.mint - 1);
-        let (mut servers, mut sidecars) = (Vec::new(), Vec::new());
+        let mut servers = Vec::new();
+        let mut sidecars = Vec::new();
         for (replica, version) in [Version::Three, Version::Two].into_iter().enumerate() {
             let mut config = format!("global: {{external_labels: {{cluster: east, replica: '{replica}'}}}}\n");
             let mut builder = Prometheus::builder().version(version).arg("--storage.tsdb.max-block-duration=2h");
@@ -157,22 +159,23 @@ impl World {
             for range in windows(head, 30 * MINUTE) {
                 write(&server, &scraped(replica, range, now)).await;
             }
-            let (url, path) =
-                (format!("--prometheus.url={}", server.url()), format!("--tsdb.path={}/data", server.dir().display()));
+            let url = format!("--prometheus.url={}", server.url());
+            let path = format!("--tsdb.path={}/data", server.dir().display());
             sidecars.push(stage.start("sidecar", &[&url, &path, "--prometheus.get_config_interval=2s"]).await);
             servers.push(server);
         }
         let store = stage.store(&["--ignore-deletion-marks-delay=0s"]).await;
-        let (write, rules) = (farview_testkit::ports::free().unwrap(), stage.folder().join("rules.yml"));
+        let write = farview_testkit::ports::free().unwrap();
+        let rules = stage.folder().join("rules.yml");
         let journal = format!("--objstore.config={}", blocks::folder_bucket(&stage.folder()));
-        let (address, folder) =
-            (format!("--remote-write.address={write}"), format!("--tsdb.path={}", stage.folder().display()));
+        let address = format!("--remote-write.address={write}");
+        let folder = format!("--tsdb.path={}", stage.folder().display());
         let receiver = stage.start("receive", &[&journal, &address, &folder, r#"--label=cluster="edge""#]).await;
         let push = format!("http://{write}/api/v1/receive");
         remote_write::send(&push, &scraped(0, TimeRange::new(now - 50 * MINUTE, now), now)).await.unwrap();
         std::fs::write(&rules, "groups: [{name: g, rules: [{record: one, expr: vector(1)}]}]").unwrap();
-        let (rules, folder) =
-            (format!("--rule-file={}", rules.display()), format!("--data-dir={}", stage.folder().display()));
+        let rules = format!("--rule-file={}", rules.display());
+        let folder = format!("--data-dir={}", stage.folder().display());
         let source = format!("--query={}", servers[0].addr());
         let ruler = stage.start("rule", &[&journal, &rules, &folder, &source, r#"--label=ruler="global""#]).await;
         let endpoints = [&store, &sidecars[0], &sidecars[1], &receiver, &ruler];
@@ -183,7 +186,8 @@ impl World {
         let endpoint = format!("--endpoint={}", link.address);
         let global = stage.query(&[], &[&FLAGS[..], &[&endpoint]].concat()).await;
         let services = Services { global, _link: link, query, plain };
-        let (rng, _journals) = (StdRng::seed_from_u64(seed), [receiver, ruler]);
+        let rng = StdRng::seed_from_u64(seed);
+        let _journals = [receiver, ruler];
         (Self { stage, rng, now, on_disk, head, servers, sidecars, store, push, _journals }, services)
     }
 
@@ -205,7 +209,8 @@ impl World {
         ];
         let options =
             [("dedup", "false"), ("lookback_delta", "40s"), ("replicaLabels[]", "cluster"), ("dedup", "true")];
-        let (text, (name, value)) = (texts.choose(&mut self.rng).unwrap(), options.choose(&mut self.rng).unwrap());
+        let text = texts.choose(&mut self.rng).unwrap();
+        let (name, value) = options.choose(&mut self.rng).unwrap();
         vec![
             Request::graph(RATES, moved, 2 * MINUTE),
             Request::graph("histogram_count(latency) or count by (pod) (istio_requests_total)", moved, 2 * MINUTE)
@@ -233,7 +238,8 @@ impl World {
 
     async fn delete(&mut self, within: TimeRange) {
         // Prometheus 3.5 panics if a read ends in a chunk after deleted samples.
-        let (times, server) = (self.some_time(within), &self.servers[1]);
+        let times = self.some_time(within);
+        let server = &self.servers[1];
         let params = [
             ("match[]", "{app='cart'}".to_owned()),
             ("start", (times.mint / 1_000).to_string()),
@@ -245,8 +251,8 @@ impl World {
 
     /// Makes a change. Changes in Prometheus return at once, so that no announcement has them yet.
     async fn apply(&mut self, change: Change, pod: &str) {
-        let (replica, recent) =
-            (self.rng.random_range(0..2), TimeRange::new(self.now - 45 * MINUTE, self.now - 15 * MINUTE));
+        let replica = self.rng.random_range(0..2);
+        let recent = TimeRange::new(self.now - 45 * MINUTE, self.now - 15 * MINUTE);
         match change {
             Change::LateSamples => {
                 let series = counter(pod, 1, self.some_time(recent));
@@ -259,8 +265,8 @@ impl World {
             Change::SamplesInOpenedWindow => {
                 let series =
                     counter(pod, 1, self.some_time(TimeRange::new(self.on_disk.mint, self.on_disk.maxt - 2 * HOUR)));
-                let (server, closed) =
-                    (&self.servers[1], std::fs::read_to_string(self.servers[1].config_file()).unwrap());
+                let server = &self.servers[1];
+                let closed = std::fs::read_to_string(self.servers[1].config_file()).unwrap();
                 std::fs::write(
                     server.config_file(),
                     format!("{closed}\nstorage: {{tsdb: {{out_of_order_time_window: 1d}}}}"),
@@ -276,7 +282,8 @@ impl World {
                 remote_write::send(&self.push, &[series]).await.unwrap();
             }
             Change::LateHistograms => {
-                let (positive_spans, positive_buckets) = (vec![Span { offset: 1, length: 2 }], vec![1.0, 2.0]);
+                let positive_spans = vec![Span { offset: 1, length: 2 }];
+                let positive_buckets = vec![1.0, 2.0];
                 let histogram = std::sync::Arc::new(FloatHistogram {
                     count: 3.0,
                     positive_spans,
@@ -365,7 +372,8 @@ impl Services {
         for (request, service) in self.all(requests) {
             let mut before = request.uncached(service).await;
             let (cached, uncached) = loop {
-                let (cached, after) = (request.cached(service).await, request.uncached(service).await);
+                let cached = request.cached(service).await;
+                let after = request.uncached(service).await;
                 if before.difference(&after).is_none() {
                     break (cached, after);
                 }
@@ -405,15 +413,20 @@ impl Services {
 #[tokio::test]
 async fn kept_answers_follow_random_changes() {
     let setting = |name: &str, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let (seed, count) = (farview_testkit::seed(), setting("FARVIEW_CACHE_CHANGES", CHANGES.len() as u64));
+    let seed = farview_testkit::seed();
+    let count = setting("FARVIEW_CACHE_CHANGES", CHANGES.len() as u64);
     let (mut world, services) = World::start(seed).await;
-    let (mut changes, mut earlier, mut visible, mut kept_lists) = (Vec::new(), Vec::new(), 0, 0);
+    let mut changes = Vec::new();
+    let mut earlier = Vec::new();
+    let mut visible = 0;
+    let mut kept_lists = 0;
     for round in 0..count {
         if changes.is_empty() {
             changes = CHANGES.to_vec();
             changes.shuffle(&mut world.rng);
         }
-        let (change, requests) = (changes.pop().unwrap(), world.requests());
+        let change = changes.pop().unwrap();
+        let requests = world.requests();
         let context = format!("seed {seed}, change {round}, {change:?}");
         println!("{context}");
         services.fill(&requests, world.now).await;
@@ -426,11 +439,10 @@ async fn kept_answers_follow_random_changes() {
             services.compare_with_plain(&earlier, &replies, &format!("{context}, during the previous one")).await;
         }
         // The requests during the change make new entries. The requests after it must not use those that the change has outdated.
-        let (during, pod) = (
-            world.requests().into_iter().map(|one| one.with("lookback_delta", &format!("{}s", 301 + round))),
-            format!("a9{round}"),
-        );
-        let (during, is_applied): (Vec<_>, _) = (during.take(2).collect(), Cell::new(false));
+        let during = world.requests().into_iter().map(|one| one.with("lookback_delta", &format!("{}s", 301 + round)));
+        let pod = format!("a9{round}");
+        let during: Vec<_> = during.take(2).collect();
+        let is_applied: _ = Cell::new(false);
         let apply = async {
             world.apply(change, &pod).await;
             is_applied.set(true);

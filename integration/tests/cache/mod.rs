@@ -65,7 +65,8 @@ async fn a_moved_range_evaluates_only_new_steps_and_the_end_of_a_pair() {
 
 #[tokio::test]
 async fn a_refreshed_dashboard_of_a_mesh_has_the_same_answers() {
-    let (stage, mesh) = (Stage::new(), Mesh { workloads: 2, interval: 30_000, ..Mesh::SMALL });
+    let stage = Stage::new();
+    let mesh = Mesh { workloads: 2, interval: 30_000, ..Mesh::SMALL };
     for replica in 0..2 {
         let labels = [("cluster", "east"), ("replica", &replica.to_string())];
         mesh.write_blocks(&stage.bucket, &labels, replica, minutes(0, 200), 2 * HOUR).unwrap();
@@ -81,7 +82,8 @@ async fn a_refreshed_dashboard_of_a_mesh_has_the_same_answers() {
 
 #[tokio::test]
 async fn an_info_about_some_steps_is_cached_with_them() {
-    let (stage, range) = (Stage::new(), minutes(0, 300));
+    let stage = Stage::new();
+    let range = minutes(0, 300);
     let timestamps: Vec<i64> = (range.mint..range.maxt).step_by(MINUTE as usize).collect();
     // In two minutes, a bucket has more observations than the next one.
     let bucket = |le: &str, value: &dyn Fn(i64) -> f64| Series {
@@ -134,7 +136,8 @@ async fn the_last_steps_do_not_depend_on_the_time_after_the_query() {
 
 #[tokio::test]
 async fn the_first_steps_do_not_depend_on_the_start_of_the_query() {
-    let (stage, range) = (Stage::new(), minutes(0, 60));
+    let stage = Stage::new();
+    let range = minutes(0, 60);
     // The first replica sees a counter reset, and then has a gap. The second one is late, and still has the old value.
     for replica in 0..2 {
         let scrapes = (0..240).filter(|n| replica == 1 || !(121..130).contains(n));
@@ -161,9 +164,11 @@ async fn the_first_steps_do_not_depend_on_the_start_of_the_query() {
 
 #[tokio::test]
 async fn a_store_without_the_metric_does_not_affect_the_cache() {
-    let (with, without) = (with_replicas(1), Stage::new());
+    let with = with_replicas(1);
+    let without = Stage::new();
     let upload = |name, from| {
-        let (labels, range) = (Labels::from_pairs([("__name__", name)]), minutes(from, from + 20));
+        let labels = Labels::from_pairs([("__name__", name)]);
+        let range = minutes(from, from + 20);
         without.upload(&without.block([Series { labels, ..counter("late", 0, range) }], 0, range));
     };
     let stores = [with.store(&[]).await, without.store(&[]).await];
@@ -185,12 +190,13 @@ async fn a_store_without_the_metric_does_not_affect_the_cache() {
 
 #[tokio::test]
 async fn a_moved_range_over_downsampled_data_is_cached_in_parts() {
-    let (stage, start) = (Stage::new(), START / (2 * DAY) * (2 * DAY));
+    let stage = Stage::new();
+    let start = START / (2 * DAY) * (2 * DAY);
     let mesh = Mesh { workloads: 1, pods: 1, interval: MINUTE, ..Mesh::SMALL };
     // Only the first block is long enough to be downsampled.
     for replica in 0..2 {
-        let (labels, range) =
-            ([("cluster", "east"), ("replica", &replica.to_string())], TimeRange::new(start, start + 3 * DAY - 1));
+        let labels = [("cluster", "east"), ("replica", &replica.to_string())];
+        let range = TimeRange::new(start, start + 3 * DAY - 1);
         mesh.write_blocks(&stage.bucket, &labels, replica, range, 2 * DAY).unwrap();
     }
     stage.compact(&["--rollups.disable"]).await;
@@ -230,7 +236,8 @@ async fn blocks_of_a_deduplicating_compactor_are_cached() {
 
 #[tokio::test]
 async fn a_small_panel_of_the_last_hour_takes_the_plain_way() {
-    let (stage, now) = (Stage::new(), unix_millis(std::time::SystemTime::now()) / MINUTE * MINUTE);
+    let stage = Stage::new();
+    let now = unix_millis(std::time::SystemTime::now()) / MINUTE * MINUTE;
     let range = TimeRange::new(now - HOUR, now);
     stage.upload(&stage.block(MESH.series(0, range), 0, range));
     let store = stage.store(&[]).await;
@@ -254,7 +261,8 @@ async fn random_queries_have_the_same_answers_in_parts() {
     stage.upload_random(2, "b");
     let store = stage.store(&[]).await;
     let query = stage.query(&[&store], &["--enable-feature=promql-experimental-functions"]).await;
-    let (mut differences, mut kept) = (Vec::new(), 0);
+    let mut differences = Vec::new();
+    let mut kept = 0;
     for (i, question) in Questions::new(7).filter(|question| question.step > 0).take(count).enumerate() {
         let dedup = if i % 3 == 0 { "false" } else { "true" };
         let graph = |from, until| Request::graph(&question.text, minutes(from, until), MINUTE).with("dedup", dedup);
@@ -275,7 +283,8 @@ async fn random_queries_have_the_same_answers_in_parts() {
 async fn query_services_share_entries_only_if_their_settings_are_equal() {
     let stage = with_replicas(2);
     let store = stage.store(&[]).await;
-    let (memcached, redis) = (CacheServer::memcached().await.unwrap(), CacheServer::redis(&[]).await.unwrap());
+    let memcached = CacheServer::memcached().await.unwrap();
+    let redis = CacheServer::redis(&[]).await.unwrap();
     let graph = Request::graph("avg_over_time(sum(istio_requests_total)[10m:])", minutes(0, 300), MINUTE);
     let values = Request::to("label/pod/values", minutes(0, 300));
     for (mut server, yaml) in [
@@ -285,8 +294,8 @@ async fn query_services_share_entries_only_if_their_settings_are_equal() {
         let yaml = yaml.replace("ADDRESS", &server.address().to_string());
         let shared = ["query-range", "labels"].map(|kind| format!("--{kind}.response-cache-config={yaml}"));
         let start = async |flag| stage.query(&[&store], &[&shared[0], &shared[1], "--query.cache-size=0", flag]).await;
-        let (first, second) =
-            (start("--cache-compression-type=snappy").await, start("--cache-compression-type=").await);
+        let first = start("--cache-compression-type=snappy").await;
+        let second = start("--cache-compression-type=").await;
         for request in [&graph, &values] {
             request.until_kept(&first).await;
             until("all parts are written", async || request.cached(&first).await.cache == "hit").await;
@@ -359,12 +368,14 @@ async fn kept_parts_are_not_used_if_their_endpoint_does_not_confirm_them() {
 
 #[tokio::test]
 async fn times_for_which_stores_of_a_group_differ_are_not_kept() {
-    let (ahead, behind) = (with_replicas(1), Stage::new());
+    let ahead = with_replicas(1);
+    let behind = Stage::new();
     for block in std::fs::read_dir(&ahead.bucket).unwrap() {
         behind.upload(&block.unwrap().path());
     }
     ahead.upload(&ahead.block([counter("late", 0, minutes(250, 270))], 0, minutes(250, 270)));
-    let (first, second) = (ahead.store(&[]).await, behind.store(&[]).await);
+    let first = ahead.store(&[]).await;
+    let second = behind.store(&[]).await;
     let dns = farview_testkit::dns::DnsServer::start().await.unwrap();
     dns.set_srv("_grpc._tcp.stores.test.", [("one.test.", first.grpc.port()), ("two.test.", second.grpc.port())]);
     ["one.test.", "two.test."].iter().for_each(|name| dns.set_a(name, [std::net::Ipv4Addr::LOCALHOST]));
@@ -379,7 +390,8 @@ async fn times_for_which_stores_of_a_group_differ_are_not_kept() {
 
 #[tokio::test]
 async fn queries_that_depend_on_their_range_are_kept_only_as_a_whole() {
-    let (stage, days) = (Stage::new(), minutes(0, 3 * 24 * 60));
+    let stage = Stage::new();
+    let days = minutes(0, 3 * 24 * 60);
     let mesh = Mesh { release_interval: DAY / 3, interval: MINUTE, ..MESH };
     mesh.write_blocks(&stage.bucket, &[("cluster", "east")], 0, days, 2 * DAY).unwrap();
     stage.compact(&[]).await;

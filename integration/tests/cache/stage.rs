@@ -47,13 +47,15 @@ impl Stage {
 
     /// Writes a block of a replica.
     pub(crate) fn block(&self, series: impl IntoIterator<Item = Series>, replica: usize, range: TimeRange) -> PathBuf {
-        let (folder, labels) = (self.folder(), [("cluster", "east"), ("replica", &replica.to_string())]);
+        let folder = self.folder();
+        let labels = [("cluster", "east"), ("replica", &replica.to_string())];
         folder.join(write_series(&folder, &labels, range, series).unwrap().ulid.to_string())
     }
 
     /// Adds a block to the bucket in one step. Returns its folder there.
     pub(crate) fn upload(&self, block: &Path) -> PathBuf {
-        let (copy, name) = (self.folder(), block.file_name().unwrap());
+        let copy = self.folder();
+        let name = block.file_name().unwrap();
         blocks::link(block, &copy).unwrap();
         std::fs::rename(copy.join(name), self.bucket.join(name)).unwrap();
         self.bucket.join(name)
@@ -72,7 +74,8 @@ impl Stage {
 
     pub(crate) async fn start(&self, service: &str, args: &[&str]) -> Farview {
         let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
-        let (binary, at) = (farview_integration::binary().unwrap(), (free().unwrap(), free().unwrap()));
+        let binary = farview_integration::binary().unwrap();
+        let at = (free().unwrap(), free().unwrap());
         let mut process = Farview::start(&binary, &self.folder(), service, service, at, &args).unwrap();
         process.ready().await.unwrap();
         process
@@ -167,8 +170,8 @@ impl Request {
         let response =
             request.header("cache-control", cache_control).header("thanos-tenant", self.tenant).send().await.unwrap();
         let header = |name| response.headers().get(name).map_or("", |value| value.to_str().unwrap()).to_owned();
-        let (is_complete, cache) =
-            (header("x-farview-complete") == "true", header("cache-status").replace("farview; ", ""));
+        let is_complete = header("x-farview-complete") == "true";
+        let cache = header("cache-status").replace("farview; ", "");
         Reply { json: response.json().await.unwrap(), is_complete, cache }
     }
 
@@ -184,7 +187,8 @@ impl Request {
 
     /// Returns the answer with the cache, which must equal that without it.
     pub(crate) async fn same(&self, service: &Farview) -> Reply {
-        let (cached, uncached) = (self.cached(service).await, self.uncached(service).await);
+        let cached = self.cached(service).await;
+        let uncached = self.uncached(service).await;
         assert_eq!(cached.difference(&uncached), None, "{self:?} {}", cached.cache);
         cached
     }

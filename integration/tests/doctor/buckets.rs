@@ -17,13 +17,16 @@ fn days_ago(days: i64) -> i64 {
 
 #[tokio::test]
 async fn each_missing_right_is_named() {
-    let (stage, server) = (Stage::new(), prometheus(&[("cluster", "home")]).start().await.unwrap());
+    let stage = Stage::new();
+    let server = prometheus(&[("cluster", "home")]).start().await.unwrap();
     let (s3, bucket) = stage.s3().await;
     s3.create_atomically();
     let write = format!("--remote-write.address={}", farview_testkit::ports::free().unwrap());
     let receiver = stage.start("receive", &[&bucket, &write, &format!("--tsdb.path={}", stage.path().display())]);
-    let (sidecar, store) = (stage.uploader(&server, &bucket), stage.store(&bucket, &[]));
-    let (uploading, receiving) = (stage.query(&[&sidecar, &store], &[]), stage.query(&[&receiver, &store], &[]));
+    let sidecar = stage.uploader(&server, &bucket);
+    let store = stage.store(&bucket, &[]);
+    let uploading = stage.query(&[&sidecar, &store], &[]);
+    let receiving = stage.query(&[&receiver, &store], &[]);
     finds(&receiving, &[]).await;
     for (query, method, is_listing, action) in [
         (&receiving, "DELETE", false, "s3:DeleteObject"),
@@ -55,13 +58,15 @@ async fn a_bucket_without_conditional_writes_is_found() {
     s3.inject(|method, path| {
         (method == "PUT" && path.contains("probe") && !path.ends_with("/probe")).then_some(Fault::Refuse(501, None))
     });
-    let (store, _compactor) = (stage.store(&bucket, &[]), stage.compactor(&format!("{bucket}  max_retries: 1\n"), &[]));
+    let store = stage.store(&bucket, &[]);
+    let _compactor = stage.compactor(&format!("{bucket}  max_retries: 1\n"), &[]);
     finds_one(&stage.query(&[&store], &[]), "conditional-writes", "If-None-Match").await;
 }
 
 #[tokio::test]
 async fn lifecycle_rules_and_versioning_are_read_from_s3() {
-    let (stage, moto) = (Stage::new(), Cloud::moto(None).await.unwrap());
+    let stage = Stage::new();
+    let moto = Cloud::moto(None).await.unwrap();
     let put = async |path: &str, body: String| {
         let response = http().put(format!("http://{}/blocks{path}", moto.address())).body(body).send().await.unwrap();
         assert!(response.status().is_success(), "{}", response.text().await.unwrap());
@@ -98,7 +103,8 @@ async fn lifecycle_rules_and_versioning_are_read_from_s3() {
 #[tokio::test]
 async fn another_compactor_is_found() {
     let stage = Stage::new();
-    let (store, compactor) = (stage.store(&stage.bucket(), &[]), stage.compactor(&stage.bucket(), &[]));
+    let store = stage.store(&stage.bucket(), &[]);
+    let compactor = stage.compactor(&stage.bucket(), &[]);
     until("the compactor has listed the bucket", async || {
         compactor.metric("thanos_compact_iterations_total", "").await.is_ok_and(|count| count > 0.0)
     })
@@ -115,19 +121,21 @@ async fn another_compactor_is_found() {
 
 #[tokio::test]
 async fn blocks_and_buckets_without_a_store_are_found() {
-    let (stage, server) = (Stage::new(), prometheus(&[("cluster", "home")]).start().await.unwrap());
+    let stage = Stage::new();
+    let server = prometheus(&[("cluster", "home")]).start().await.unwrap();
     let sidecar = stage.uploader(&server, &stage.bucket());
     finds_one(&stage.query(&[&sidecar], &[]), "blocks-unserved", "Run `farview store`").await;
     stage.block(days_ago(10), DAY, 0);
-    let (new, old) =
-        (stage.store(&stage.bucket(), &["--min-time=-1w"]), stage.store(&stage.bucket(), &["--max-time=-6d"]));
+    let new = stage.store(&stage.bucket(), &["--min-time=-1w"]);
+    let old = stage.store(&stage.bucket(), &["--max-time=-6d"]);
     finds_one(&stage.query(&[&new], &[]), "blocks-unserved", r#"blocks of {cluster="home"}"#).await;
     finds(&stage.query(&[&new, &old], &[]), &[]).await;
 }
 
 /// Examines a bucket without a compactor. Each block has its start and length in hours, and was uploaded two days ago.
 async fn with_blocks(blocks: &[(i64, i64)], check: &str, words: &str) {
-    let (stage, midnight) = (Stage::new(), days_ago(5));
+    let stage = Stage::new();
+    let midnight = days_ago(5);
     for (start, length) in blocks {
         stage.block(midnight + start * HOUR, length * HOUR, 2 * DAY);
     }
@@ -171,7 +179,8 @@ async fn the_command_for_a_damaged_block_mends_it() {
     let stage = Stage::new();
     let id = stage.block(days_ago(2), 2 * HOUR, DAY);
     std::fs::remove_file(stage.bucket_folder().join(format!("{id}/chunks/000001"))).unwrap();
-    let (store, _compactor) = (stage.store(&stage.bucket(), &[]), stage.compactor(&stage.bucket(), &[]));
+    let store = stage.store(&stage.bucket(), &[]);
+    let _compactor = stage.compactor(&stage.bucket(), &[]);
     // The mark lets the compactor go on. The store still cannot read the block.
     mend(&stage, &stage.query(&[&store], &[]), "compaction-blocked", &["notice"], id).await;
 }
@@ -184,8 +193,8 @@ async fn the_command_for_a_block_that_is_not_downsampled_mends_it() {
     std::fs::write(&mark, format!(r#"{{"id": "{id}", "version": 1, "reason": "manual", "no_downsample_time": 1}}"#))
         .unwrap();
     std::fs::File::open(mark).unwrap().set_modified(SystemTime::now() - Duration::from_hours(48)).unwrap();
-    let (store, _compactor) =
-        (stage.store(&stage.bucket(), &[]), stage.compactor(&stage.bucket(), &["--retention.resolution-raw=30d"]));
+    let store = stage.store(&stage.bucket(), &[]);
+    let _compactor = stage.compactor(&stage.bucket(), &["--retention.resolution-raw=30d"]);
     mend(&stage, &stage.query(&[&store], &[]), "downsampling-missing", &[], id).await;
 }
 

@@ -11,7 +11,8 @@ async fn run(args: &[&str]) -> (i32, String) {
 
 #[tokio::test]
 async fn all_services_in_one_process_are_healthy() {
-    let (stage, server) = (Stage::new(), prometheus(&[("cluster", "home")]).start().await.unwrap());
+    let stage = Stage::new();
+    let server = prometheus(&[("cluster", "home")]).start().await.unwrap();
     let flags = [format!("--prometheus.url={}", server.url()), format!("--tsdb.path={}/data", server.dir().display())];
     let all = stage.start("all", &[&flags[0], &flags[1], &stage.bucket()]);
     farview_testkit::until("the compactor has reported", async || {
@@ -71,7 +72,8 @@ async fn the_bundle_has_findings_settings_and_errors_but_no_secrets() {
     let query = stage.query(&[&store], &[]);
     finds(&query, &["bucket-access"]).await;
     assert_eq!(query.get("/api/v1/doctor", &[]).await.unwrap().json["data"]["findings"][0]["check"], "bucket-access");
-    let (url, archive) = (format!("--url={}", query.url()), stage.path().join("report.tar.gz").display().to_string());
+    let url = format!("--url={}", query.url());
+    let archive = stage.path().join("report.tar.gz").display().to_string();
     assert_eq!(run(&[&url, "--ignore=bucket-access"]).await.0, 0);
 
     let (code, listed) = run(&["bundle", &archive, &url]).await;

@@ -18,7 +18,8 @@ struct Named {
 
 impl Named {
     async fn start(args: impl Fn(&DnsServer, u16) -> Vec<String>) -> Self {
-        let (stage, dns) = (Stage::new(), DnsServer::start().await.unwrap());
+        let stage = Stage::new();
+        let dns = DnsServer::start().await.unwrap();
         let ips = [1, 2].map(|n| IpAddr::from(Ipv4Addr::new(127, 0, 7, n)));
         let port = ports::common(&ips).unwrap();
         dns.set_addresses(NAME, ips);
@@ -54,7 +55,8 @@ async fn names_without_an_answer_are_found() {
 
 #[tokio::test]
 async fn a_truncated_answer_without_tcp_is_found() {
-    let (stage, dns) = (Stage::new(), DnsServer::start_udp_only().await.unwrap());
+    let stage = Stage::new();
+    let dns = DnsServer::start_udp_only().await.unwrap();
     dns.set_a(NAME, (1..=200).map(|n| Ipv4Addr::new(127, 0, 6, n)));
     let flags = [
         format!("--endpoint=dns+{NAME}:{}", ports::free().unwrap().port()),
@@ -81,7 +83,8 @@ async fn a_name_with_only_some_of_the_members_is_found() {
 #[tokio::test]
 async fn lookups_in_search_domains_are_found() {
     let named = Named::start(|_, _| Vec::new()).await;
-    let (http, grpc) = (ports::free().unwrap(), ports::free().unwrap());
+    let http = ports::free().unwrap();
+    let grpc = ports::free().unwrap();
     let own = ["query".to_owned(), format!("--http-address={http}"), format!("--grpc-address={grpc}")];
     let args = own.into_iter().chain(named.flags("stores.mon.test")).collect();
     let environment = [("LOCALDOMAIN", "mon.svc.test svc.test"), ("RES_OPTIONS", "ndots:5")]
@@ -114,7 +117,8 @@ async fn the_http_port_as_an_endpoint_is_found() {
 
 #[tokio::test]
 async fn query_services_that_are_endpoints_of_each_other_are_examined_once() {
-    let (stage, grpc) = (Stage::new(), ports::free().unwrap());
+    let stage = Stage::new();
+    let grpc = ports::free().unwrap();
     let first = stage.query(&[], &[&format!("--endpoint={grpc}")]);
     let _second = stage.start_at(grpc, "query", &[&format!("--endpoint={}", first.grpc)]);
     let services =

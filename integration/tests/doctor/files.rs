@@ -75,7 +75,8 @@ async fn an_empty_input_is_not_healthy() {
 
 #[tokio::test]
 async fn each_fault_in_manifests_is_found() {
-    let (stage, east) = (Stage::new(), render("overlays/east"));
+    let stage = Stage::new();
+    let east = render("overlays/east");
     let block_duration = "--storage.tsdb.max-block-duration=2h";
     for (old, new, expected) in [
         (block_duration, "--log.level=info", "prometheus-compacts"),

@@ -17,7 +17,8 @@ async fn a_pair_is_healthy_until_its_replica_label_is_unknown() {
 
 #[tokio::test]
 async fn missing_labels_are_the_reason_for_a_sidecar_that_does_not_serve() {
-    let (stage, server) = (Stage::new(), prometheus(&[]).start().await.unwrap());
+    let stage = Stage::new();
+    let server = prometheus(&[]).start().await.unwrap();
     let sidecar = stage.sidecar(&server, &[]);
     finds_one(&stage.query(&[&sidecar], &[]), "labels-missing", &sidecar.grpc.to_string()).await;
 }
@@ -27,7 +28,9 @@ async fn equal_labels_are_duplicates_in_one_cluster_and_a_shared_name_in_two() {
     let stage = Stage::new();
     let [a, b] = ["x", "y"].map(|target| scraping(prometheus(&[("cluster", "home")]), target));
     let (a, b) = tokio::join!(a, b);
-    let (first, again, second) = (stage.sidecar(&a, &[]), stage.sidecar(&a, &[]), stage.sidecar(&b, &[]));
+    let first = stage.sidecar(&a, &[]);
+    let again = stage.sidecar(&a, &[]);
+    let second = stage.sidecar(&b, &[]);
     finds(&stage.query(&[&first, &again], &[]), &[]).await;
     finds_one(&stage.query(&[&first, &second], &[]), "labels-duplicate", r#"{cluster="home"}"#).await;
     let clusters = [stage.query(&[&first], &[]), stage.query(&[&second], &[])];
@@ -46,7 +49,8 @@ async fn shards_are_no_replicas() {
 
 #[tokio::test]
 async fn changed_labels_are_found_in_the_uploaded_blocks() {
-    let (stage, start) = (Stage::new(), (now() - 8 * HOUR) / (2 * HOUR) * 7_200);
+    let stage = Stage::new();
+    let start = (now() - 8 * HOUR) / (2 * HOUR) * 7_200;
     let history = format!("old 1 {start}\nold 2 {}", start + 3_600);
     let mut server = prometheus(&[("cluster", "old")]).openmetrics(&history).start().await.unwrap();
     let mut sidecar = stage.uploader(&server, &stage.bucket());

@@ -15,8 +15,8 @@ fn metric(name: &str, count: usize) -> Vec<Labels> {
 async fn limits_of_the_query_service_and_of_a_store_are_found() {
     let stage = Stage::new();
     stage.block_of(now() - HOUR, HOUR, 0, metric("three", 3));
-    let (store, limited) =
-        (stage.store(&stage.bucket(), &[]), stage.store(&stage.bucket(), &["--store.limits.request-series=2"]));
+    let store = stage.store(&stage.bucket(), &[]);
+    let limited = stage.store(&stage.bucket(), &["--store.limits.request-series=2"]);
     for (store, flag, words) in [
         (&store, "--query.max-series=2", "--query.max-series=2"),
         (&limited, "--query.max-series=9", "--store.limits.request-series=2"),
@@ -30,7 +30,8 @@ async fn limits_of_the_query_service_and_of_a_store_are_found() {
 
 #[tokio::test]
 async fn a_receiver_at_its_memory_limit_is_found() {
-    let (stage, write) = (Stage::new(), ports::free().unwrap());
+    let stage = Stage::new();
+    let write = ports::free().unwrap();
     let flags =
         [stage.bucket(), format!("--remote-write.address={write}"), format!("--tsdb.path={}", stage.path().display())];
     let receiver = stage.start("receive", &[&flags[0], &flags[1], &flags[2], "--farview.journal-memory=64KiB"]);
@@ -73,7 +74,8 @@ async fn a_metric_that_has_grown_is_found() {
     let stage = Stage::new();
     // A sample every 30 minutes, of which one is five minutes before this time yesterday.
     stage.block_of(now() - DAY - HOUR - 300_000, 2 * HOUR, 0, [metric("large", 100), metric("up", 1)].concat());
-    let (store, (_target, _server, sidecar)) = (stage.store(&stage.bucket(), &[]), large(&stage).await);
+    let store = stage.store(&stage.bucket(), &[]);
+    let (_target, _server, sidecar) = large(&stage).await;
     finds_one(&stage.query(&[&sidecar, &store], &[]), "growing-metrics", "large has grown from 100 to 1500 series")
         .await;
 }
@@ -82,7 +84,8 @@ async fn a_metric_that_has_grown_is_found() {
 async fn a_metric_is_unused_after_a_month_and_until_somebody_queries_it() {
     let stage = Stage::new();
     stage.block_of(now() - 32 * DAY, 32 * DAY, 0, metric("farview_query_metric_usage_complete", 1));
-    let (store, (_target, _server, sidecar)) = (stage.store(&stage.bucket(), &[]), large(&stage).await);
+    let store = stage.store(&stage.bucket(), &[]);
+    let (_target, _server, sidecar) = large(&stage).await;
     let query = stage.query(&[&sidecar, &store], &[]);
     finds_one(&query, "unused-metrics", r#"regex: "large""#).await;
     query.query("count(large)", &[]).await.unwrap();

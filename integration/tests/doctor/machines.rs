@@ -23,9 +23,11 @@ async fn the_clock_of_a_bucket_is_compared() {
 
 #[tokio::test]
 async fn the_clock_of_prometheus_is_compared() {
-    let (stage, server) = (Stage::new(), prometheus(&[("cluster", "home")]).start().await.unwrap());
+    let stage = Stage::new();
+    let server = prometheus(&[("cluster", "home")]).start().await.unwrap();
     // A proxy makes the present of Prometheus an hour earlier.
-    let (listener, url) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), server.url());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = server.url();
     let flag = format!("--prometheus.url=http://{}", listener.local_addr().unwrap());
     let forward = async move |request: Request| {
         let earlier = [("time", now() / 1_000 - 3_600)].into_iter().filter(|_| request.uri().path() == "/api/v1/query");
@@ -46,7 +48,8 @@ async fn the_clock_of_prometheus_is_compared() {
 
 #[tokio::test]
 async fn tls_on_one_side_and_a_certificate_that_expires_are_found() {
-    let (stage, authority) = (Stage::new(), Authority::new().unwrap());
+    let stage = Stage::new();
+    let authority = Authority::new().unwrap();
     let day = jiff::Zoned::now().date() + 3.days();
     let identity = authority.issue_until("store.test", day).unwrap();
     let server = [
@@ -55,7 +58,8 @@ async fn tls_on_one_side_and_a_certificate_that_expires_are_found() {
     ];
     let ca = format!("--grpc-client-tls-ca={}", stage.file("ca", authority.pem()));
     let client = ["--grpc-client-tls-secure", "--grpc-client-server-name=store.test", &ca];
-    let (secure, plain) = (stage.store(&stage.bucket(), &[&server[0], &server[1]]), stage.store(&stage.bucket(), &[]));
+    let secure = stage.store(&stage.bucket(), &[&server[0], &server[1]]);
+    let plain = stage.store(&stage.bucket(), &[]);
     finds_one(&stage.query(&[&secure], &[]), "tls-on-one-side", "--grpc-client-tls-secure").await;
     finds_one(&stage.query(&[&plain], &client), "tls-on-one-side", "--grpc-server-tls-cert").await;
     finds_one(&stage.query(&[&secure], &client), "certificates", &format!("expires at {day}")).await;

@@ -9,8 +9,10 @@ const LATE_SAMPLES: &str =
 
 /// Examines a Prometheus whose blocks are uploaded.
 async fn uploading(builder: Builder, check: &str, words: &str) {
-    let (stage, server) = (Stage::new(), builder.start().await.unwrap());
-    let (sidecar, store) = (stage.uploader(&server, &stage.bucket()), stage.store(&stage.bucket(), &[]));
+    let stage = Stage::new();
+    let server = builder.start().await.unwrap();
+    let sidecar = stage.uploader(&server, &stage.bucket());
+    let store = stage.store(&stage.bucket(), &[]);
     finds_one(&stage.query(&[&sidecar, &store], &[]), check, words).await;
 }
 
@@ -39,7 +41,8 @@ async fn a_version_with_a_fault_for_late_samples_is_found() {
 
 #[tokio::test]
 async fn a_wrong_data_folder_is_found() {
-    let (stage, server) = (Stage::new(), prometheus(HOME).start().await.unwrap());
+    let stage = Stage::new();
+    let server = prometheus(HOME).start().await.unwrap();
     let sidecar = stage.sidecar(&server, &[&stage.bucket(), &format!("--tsdb.path={}", server.dir().display())]);
     let store = stage.store(&stage.bucket(), &[]);
     finds_one(&stage.query(&[&sidecar, &store], &[]), "data-folder", &format!("{}/data`", server.dir().display()))
@@ -48,17 +51,20 @@ async fn a_wrong_data_folder_is_found() {
 
 #[tokio::test]
 async fn the_admin_api_is_only_a_problem_on_the_network() {
-    let (stage, builder) = (Stage::new(), prometheus(HOME).arg("--web.enable-admin-api"));
+    let stage = Stage::new();
+    let builder = prometheus(HOME).arg("--web.enable-admin-api");
     let (local, open) =
         tokio::try_join!(builder.clone().start(), builder.arg("--web.listen-address=:0").start()).unwrap();
-    let (local, open) = (stage.sidecar(&local, &[]), stage.sidecar(&open, &[]));
+    let local = stage.sidecar(&local, &[]);
+    let open = stage.sidecar(&open, &[]);
     finds(&stage.query(&[&local], &[]), &[]).await;
     finds_one(&stage.query(&[&open], &[]), "admin-api-open", "--web.enable-admin-api").await;
 }
 
 #[tokio::test]
 async fn a_failed_reload_and_a_stopped_server_are_found() {
-    let (stage, mut server) = (Stage::new(), prometheus(HOME).start().await.unwrap());
+    let stage = Stage::new();
+    let mut server = prometheus(HOME).start().await.unwrap();
     let mut sidecar = stage.sidecar(&server, &[]);
     let query = stage.query(&[&sidecar], &[]);
     finds(&query, &[]).await;
@@ -73,9 +79,11 @@ async fn a_failed_reload_and_a_stopped_server_are_found() {
 
 #[tokio::test]
 async fn half_an_installation_is_found() {
-    let (stage, check) = (Stage::new(), "installation-incomplete");
+    let stage = Stage::new();
+    let check = "installation-incomplete";
     let server = prometheus(HOME).arg("--query.lookback-delta=15m").start().await.unwrap();
-    let (sidecar, store) = (stage.sidecar(&server, &[]), stage.store(&stage.bucket(), &[]));
+    let sidecar = stage.sidecar(&server, &[]);
+    let store = stage.store(&stage.bucket(), &[]);
     finds_one(&stage.query(&[&store], &[]), check, "only stores").await;
     finds_one(&stage.query(&[&sidecar], &[]), check, "--query.lookback-delta=15m").await;
     finds_one(&stage.query(&[&sidecar, &store], &["--query.lookback-delta=15m"]), check, "no sidecar uploads").await;

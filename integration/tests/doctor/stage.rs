@@ -47,7 +47,8 @@ pub(crate) const ONLY_PARTS: &str = "--ignore=installation-incomplete";
 
 /// Waits until the doctor finds exactly `checks` behind a query service, and returns its text.
 pub(crate) async fn finds(query: &Farview, checks: &[&str]) -> String {
-    let (url, is_about_parts) = (format!("--url={}", query.url()), checks == ["installation-incomplete"]);
+    let url = format!("--url={}", query.url());
+    let is_about_parts = checks == ["installation-incomplete"];
     let args = [url.as_str(), if is_about_parts { "--verbose" } else { ONLY_PARTS }];
     let found = doctor::expect(&binary().unwrap(), &args, checks).await.unwrap();
     for finding in &found.findings {
@@ -135,8 +136,8 @@ impl Stage {
 
     /// Adds a block of `{cluster="home"}` to the bucket, with a sample of each series every 30 minutes. It was uploaded `age` ms ago.
     pub(crate) fn block_of(&self, start: i64, length: i64, age: i64, mut series: Vec<Labels>) -> BlockId {
-        let (id, times) =
-            (BlockId::generate_at(now() - age), Vec::from_iter((start..start + length).step_by(1_800_000)));
+        let id = BlockId::generate_at(now() - age);
+        let times = Vec::from_iter((start..start + length).step_by(1_800_000));
         let chunks = times.chunks(120).map(|times| {
             let data = ChunkData::Raw(Chunk::encode_xor(times, &vec![1.0; times.len()]));
             AggrChunk { mint: times[0], maxt: times[times.len() - 1], data, source: None }
@@ -148,7 +149,8 @@ impl Stage {
             .flat_map(Labels::iter)
             .flat_map(|(name, value)| [name.to_owned(), value.to_owned()])
             .collect();
-        let (folder, range) = (self.path().join(id.to_string()), TimeRange::new(start, start + length - 1));
+        let folder = self.path().join(id.to_string());
+        let range = TimeRange::new(start, start + length - 1);
         blocks::write(
             &folder,
             id,

@@ -199,7 +199,8 @@ async fn overlapping_blocks_are_merged() {
 
 #[tokio::test]
 async fn prometheus_answers_if_the_folder_is_damaged_or_not_its_own() {
-    let (stage, scraped) = (Stage::new(), scrape(0, 15_000));
+    let stage = Stage::new();
+    let scraped = scrape(0, 15_000);
     let prometheus = stage.with_blocks((Version::Three, "a"), &scraped, &[0..30, 30..60], "").start().await.unwrap();
     let copy = stage.folder();
     let status = std::process::Command::new("cp").arg("-r").arg(prometheus.dir().join("data")).arg(&copy).status();

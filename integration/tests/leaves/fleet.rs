@@ -26,7 +26,8 @@ pub(crate) fn scrape(replica: i64, interval: i64) -> Scrapes {
         };
         let times = (0..120 * MINUTE / interval).map(|n| START + phase + n * interval + n % 3);
         let times: Vec<i64> = times.filter(|t| !is_missed(*t)).collect();
-        let (instance, job) = (format!("10.0.0.{target}:80"), ["api", "db"][target as usize % 2]);
+        let instance = format!("10.0.0.{target}:80");
+        let job = ["api", "db"][target as usize % 2];
         let mut add = |name: &str, code: &str, value: &dyn Fn(i64) -> f64| {
             let labels =
                 Labels::from_pairs([("__name__", name), ("code", code), ("instance", &instance), ("job", job)]);

@@ -97,9 +97,10 @@ async fn a_store_does_not_stand_in_for_samples_that_it_may_lack() {
 #[tokio::test]
 async fn series_that_a_store_has_not_announced_are_not_counted_twice() {
     let stage = Stage::new();
-    let (bucket, west) = (stage.bucket(&[&stage.block(1, EAST_A, 0..120)]), stage.block(2, WEST, 0..120));
-    let (store, other) =
-        (stage.store_of(&bucket, &["--sync-block-duration=1s"]).await, stage.store(&[&west], &[]).await);
+    let bucket = stage.bucket(&[&stage.block(1, EAST_A, 0..120)]);
+    let west = stage.block(2, WEST, 0..120);
+    let store = stage.store_of(&bucket, &["--sync-block-duration=1s"]).await;
+    let other = stage.store(&[&west], &[]).await;
     let twins = stage.twins(&[&store, &other], &["--farview.probe-interval=1h"]).await;
     let name = west.file_name().unwrap();
     std::fs::rename(stage.bucket(&[&west]).join(name), bucket.join(name)).unwrap();
@@ -156,7 +157,8 @@ async fn other_endpoints_get_requests_for_series() {
 #[tokio::test]
 async fn damaged_frozen_and_lost_leaves_are_reported() {
     let stage = Stage::new();
-    let (east, west) = (stage.block(1, EAST_A, 0..120), stage.block(2, WEST, 0..120));
+    let east = stage.block(1, EAST_A, 0..120);
+    let west = stage.block(2, WEST, 0..120);
     let healthy = stage.store(&[&east], &[]).await;
     let expected = stage.twins(&[&healthy], &[]).await.same(&rates(), &[]).await;
     for fault in ["frozen", "lost", "damaged"] {
@@ -224,7 +226,8 @@ async fn a_store_evaluates_its_downsampled_steps_of_a_query_that_ends_in_a_pair(
     let border = START + 90 * 60 * MINUTE;
     let store = stage.store_of(&stage.downsampled(TimeRange::new(days.start, border - 1)).await, &[]).await;
     let blocks = stage.history(TimeRange::new(border, days.end));
-    let (a, b) = ([&blocks[0]], [&blocks[1]]);
+    let a = [&blocks[0]];
+    let b = [&blocks[1]];
     let (a, b) = tokio::join!(stage.sidecar(EAST_A, &a, ""), stage.sidecar(EAST_B, &b, ""));
     let twins = stage.twins(&[&store, &a.0, &b.0], &[]).await;
     let functions = ["rate", "increase", "avg_over_time", "max_over_time", "count_over_time"];
@@ -266,7 +269,8 @@ async fn a_large_aggregation_is_spread_over_the_stores_and_survives_one_of_them(
 
 #[tokio::test]
 async fn a_store_helps_with_a_large_aggregation_over_a_slot_that_it_does_not_own() {
-    let (stage, start) = (Stage::new(), START / (14 * DAY) * (14 * DAY) + DAY);
+    let stage = Stage::new();
+    let start = START / (14 * DAY) * (14 * DAY) + DAY;
     let text = format!("sum by (source_workload) (rate({REQUESTS}[10m]))");
     let days = Question { start, end: start + 6 * DAY, step: 10 * MINUTE, text };
     let blocks = stage.history(TimeRange::new(days.start, days.end));

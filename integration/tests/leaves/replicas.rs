@@ -31,7 +31,8 @@ async fn random_queries_over_a_pair_and_its_store_have_the_same_answers() {
     let stage = Stage::new();
     let [[a_old, a_new], [b_old, b_new]] = [(1, "a"), (2, "b")]
         .map(|(seed, name)| [0..30, 30..120].map(|minutes| stage.block(seed, ("east", name), minutes)));
-    let (blocks_a, blocks_b) = ([&a_old, &a_new], [&b_old, &b_new]);
+    let blocks_a = [&a_old, &a_new];
+    let blocks_b = [&b_old, &b_new];
     let ((a, _a), (b, _b)) =
         tokio::join!(stage.sidecar(("east", "a"), &blocks_a, ""), stage.sidecar(("east", "b"), &blocks_b, ""));
     let store = stage.store(&[&a_old, &b_old], &[]).await;

@@ -79,7 +79,8 @@ impl Stage {
 
     pub(crate) async fn start(&self, service: &str, args: Vec<String>, flags: &[&str]) -> Farview {
         let args: Vec<String> = args.into_iter().chain(flags.iter().map(|flag| (*flag).to_owned())).collect();
-        let (binary, at) = (farview_integration::binary().unwrap(), (free().unwrap(), free().unwrap()));
+        let binary = farview_integration::binary().unwrap();
+        let at = (free().unwrap(), free().unwrap());
         let mut process = Farview::start(&binary, &self.folder(), service, service, at, &args).unwrap();
         process.ready().await.unwrap();
         process
@@ -108,7 +109,8 @@ impl Stage {
 
     /// Starts three stores, and waits until each slot is in two of them.
     pub(crate) async fn dividing_stores(&self, bucket: &Path) -> [Farview; 3] {
-        let (binary, addresses) = (farview_integration::binary().unwrap(), [(); 3].map(|()| free().unwrap()));
+        let binary = farview_integration::binary().unwrap();
+        let addresses = [(); 3].map(|()| free().unwrap());
         let stores = [0, 1, 2].map(|n| {
             let mut args = self.store_args(bucket);
             args.extend(["--store.shards=auto".to_owned(), format!("--farview.store-name=store-{n}")]);
@@ -223,8 +225,8 @@ impl Twins {
         let (with, without) =
             tokio::join!(ask(&self.with, "", question, params), ask(&self.without, "", question, params));
         let [ours, theirs] = [&with, &without].map(|answer| {
-            let (error, samples) =
-                (&answer.json["error"], &answer.json["data"]["stats"]["samples"]["totalQueryableSamples"]);
+            let error = &answer.json["error"];
+            let samples = &answer.json["data"]["stats"]["samples"]["totalQueryableSamples"];
             format!(
                 "{} {error} {:?} {:?} {:?} {samples}",
                 answer.status,

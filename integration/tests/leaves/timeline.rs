@@ -55,8 +55,10 @@ async fn points(twins: &Twins, question: &Question) -> usize {
 #[tokio::test]
 async fn a_backfilled_block_does_not_hide_the_samples_in_memory() {
     let stage = Stage::new();
-    let ((prometheus, first), backfilled) = (prometheus(&stage, Version::Three).await, stage.block(2, EAST_A, 60..110));
-    let (sidecar, store) = (stage.beside(&prometheus, &[]).await, stage.store(&[&first, &backfilled], &[]).await);
+    let (prometheus, first) = prometheus(&stage, Version::Three).await;
+    let backfilled = stage.block(2, EAST_A, 60..110);
+    let sidecar = stage.beside(&prometheus, &[]).await;
+    let store = stage.store(&[&first, &backfilled], &[]).await;
     until_blocks(&sidecar, 1.0).await;
     let twins = stage.twins(&[&sidecar, &store], &[]).await;
     let scraped = graph("sum(level{instance='10.0.0.40:80'})", 65..105);
@@ -76,10 +78,11 @@ async fn late_samples_count_at_once_and_after_their_window_is_closed() {
     for version in Version::ALL {
         let stage = Stage::new();
         let (prometheus, block) = prometheus(&stage, version).await;
-        let (sidecar, store) = (stage.beside(&prometheus, &[]).await, stage.store(&[&block], &[]).await);
+        let sidecar = stage.beside(&prometheus, &[]).await;
+        let store = stage.store(&[&block], &[]).await;
         until_blocks(&sidecar, 1.0).await;
-        let (twins, late) =
-            (stage.twins(&[&sidecar, &store], &NO_PROBES).await, graph("count(level{job='late'})", 0..50));
+        let twins = stage.twins(&[&sidecar, &store], &NO_PROBES).await;
+        let late = graph("count(level{job='late'})", 0..50);
         twins.expect_plan(&late, &[(50, &[&store])]).await;
 
         configure(&prometheus, "storage: {tsdb: {out_of_order_time_window: 3h}}").await;
@@ -111,7 +114,8 @@ async fn a_store_does_not_stand_in_for_a_prometheus_with_remote_read() {
         &format!("remote_read: [{{url: '{url}/api/v1/read', read_recent: true, filter_external_labels: false}}]"),
     )
     .await;
-    let (sidecar, store) = (stage.beside(&prometheus, &[]).await, stage.store(&[&block], &[]).await);
+    let sidecar = stage.beside(&prometheus, &[]).await;
+    let store = stage.store(&[&block], &[]).await;
     let twins = stage.twins(&[&sidecar, &store], &[]).await;
     assert_eq!(points(&twins, &graph("count(level{instance='10.0.0.40:80'})", 10..50)).await, 40);
     assert_eq!(twins.counts().await, (0, 0));
@@ -126,7 +130,8 @@ async fn prometheus_is_not_asked_for_a_metric_until_it_has_one() {
     let reads = async || sidecar.metric("farview_sidecar_disk_reads_total", "").await.unwrap();
     until_blocks(&sidecar, 1.0).await;
     for n in 0..20 {
-        let (name, before) = (format!("new_{n}"), reads().await);
+        let name = format!("new_{n}");
+        let before = reads().await;
         assert_eq!((points(&twins, &graph(&name, 0..120)).await, reads().await), (0, before));
         let new = Scrapes::from([(Labels::from_pairs([("__name__", &name)]), vec![(START + 119 * MINUTE, 1.0)])]);
         scrapes::push(&prometheus.url(), &new, minutes(119..120)).await.unwrap();
@@ -142,22 +147,25 @@ async fn receivers_and_rulers_evaluate_their_own_metrics_and_do_not_affect_other
     let series = |name: &str, replica: &str, every: usize| {
         let timestamps: Vec<i64> =
             (now - 40 * MINUTE..now).step_by(30_000).filter(|t| t / 300_000 % 3 != every as i64).collect();
-        let (labels, values) =
-            (Labels::from_pairs([("__name__", name), ("replica", replica)]), vec![1.0; timestamps.len()]);
+        let labels = Labels::from_pairs([("__name__", name), ("replica", replica)]);
+        let values = vec![1.0; timestamps.len()];
         Series { labels, timestamps, values, ..Series::default() }
     };
-    let (bucket, range) = (stage.folder(), farview_model::TimeRange::new(now - 40 * MINUTE, now - 15 * MINUTE));
+    let bucket = stage.folder();
+    let range = farview_model::TimeRange::new(now - 40 * MINUTE, now - 15 * MINUTE);
     let mut stored = series("stored", "a", 0);
     stored.timestamps.retain(|t| range.contains(*t));
     stored.values.truncate(stored.timestamps.len());
     farview_workload::blocks::write_series(&bucket, &[("cluster", "east")], range, [stored]).unwrap();
     let store = stage.store_of(&bucket, &[]).await;
-    let (write, journal) = (free().unwrap(), format!("--objstore.config={}", blocks::folder_bucket(&stage.folder())));
+    let write = free().unwrap();
+    let journal = format!("--objstore.config={}", blocks::folder_bucket(&stage.folder()));
     let args = vec![format!("--remote-write.address={write}"), format!("--tsdb.path={}", stage.folder().display())];
     let receiver = stage.start("receive", args, &[&journal, r#"--label=cluster="edge""#]).await;
     let pushed = [series("pushed", "a", 0), series("pushed", "b", 1)];
     remote_write::send(&format!("http://{write}/api/v1/receive"), &pushed).await.unwrap();
-    let (lower, rules) = (stage.twins(&[&store], &[]).await, stage.folder().join("rules.yml"));
+    let lower = stage.twins(&[&store], &[]).await;
+    let rules = stage.folder().join("rules.yml");
     std::fs::write(&rules, "groups: [{name: g, interval: 1s, rules: [{record: one, expr: vector(1)}]}]").unwrap();
     let args = vec![
         format!("--rule-file={}", rules.display()),
@@ -185,7 +193,8 @@ async fn a_global_query_service_passes_aggregations_down_to_the_stores() {
     let early = stage.store(&[&stage.block(1, EAST_A, 0..60), &stage.block(2, EAST_B, 0..60)], &[]).await;
     let late = stage.store(&[&stage.block(1, EAST_A, 60..120), &stage.block(2, EAST_B, 60..120)], &[]).await;
     let west = stage.store(&[&stage.block(3, WEST, 0..120)], &[]).await;
-    let (east, sibling) = (stage.twins(&[&early, &late], &[]).await, stage.twins(&[&early, &late], &[]).await);
+    let east = stage.twins(&[&early, &late], &[]).await;
+    let sibling = stage.twins(&[&early, &late], &[]).await;
     let west = stage.twins(&[&west], &[]).await;
     let global = stage.twins_over(&[&east.with, &sibling.with, &west.with], &[&east.without, &west.without], &[]).await;
     global.same(&rates(), &[]).await;

@@ -47,10 +47,12 @@ fn query(random: &mut StdRng) -> String {
 
 #[tokio::test]
 async fn stores_and_receivers_give_the_answers_of_the_whole_series() {
-    let (stage, mut random) = (Stage::new(), StdRng::seed_from_u64(farview_testkit::seed()));
+    let stage = Stage::new();
+    let mut random = StdRng::seed_from_u64(farview_testkit::seed());
     let now = unix_millis(std::time::SystemTime::now()) / MINUTE * MINUTE;
     let ranges = [40, 20].map(|minutes| TimeRange::new(now - minutes * MINUTE, now - (minutes - 20) * MINUTE - 1));
-    let (bucket, write) = (stage.folder(), free().unwrap());
+    let bucket = stage.folder();
+    let write = free().unwrap();
     let args = vec![
         format!("--objstore.config={}", blocks::folder_bucket(&stage.folder())),
         format!("--remote-write.address={write}"),

@@ -46,7 +46,8 @@ async fn explain(query: &Farview, text: &str, more: &[(&str, &str)]) -> String {
 }
 
 async fn compare(query: &Farview, text: &str, end: i64, bounds: [f64; 2]) {
-    let (rolled, raw) = (ask(query, text, end, "auto").await, ask(query, text, end, "0s").await);
+    let rolled = ask(query, text, end, "auto").await;
+    let raw = ask(query, text, end, "0s").await;
     assert!(uses_rollups(&rolled) && !uses_rollups(&raw), "{text}: {}", explain(query, text, &[]).await);
     assert!(rolled.is_complete() && rolled.warnings().is_empty(), "{text}: {:?}", rolled.warnings());
     assert_close(text, &points(&rolled), &points(&raw), bounds);
@@ -78,7 +79,8 @@ async fn only_eligible_queries_use_roll_ups_and_get_the_answers_of_raw_data() {
     );
 
     // An instant query chooses its resolution by its range.
-    let (text, time) = ("sum(increase(istio_requests_total[2d]))", (end / 1_000).to_string());
+    let text = "sum(increase(istio_requests_total[2d]))";
+    let time = (end / 1_000).to_string();
     let rolled = query.query(text, &[("time", &time)]).await.unwrap();
     let raw = query.query(text, &[("time", &time), ("max_source_resolution", "0s")]).await.unwrap();
     assert!(uses_rollups(&rolled) && !uses_rollups(&raw));
@@ -116,7 +118,8 @@ async fn a_late_block_is_answered_before_and_after_its_roll_up_is_made_again() {
 async fn history_that_is_only_downsampled_is_rolled_up() {
     let site = Site::with_pair();
     let [_store, query] = site.serve(&[]).await;
-    let (traffic, memory) = (ask(&query, TRAFFIC, DAYS.maxt, "0s").await, ask(&query, MEMORY, DAYS.maxt, "0s").await);
+    let traffic = ask(&query, TRAFFIC, DAYS.maxt, "0s").await;
+    let memory = ask(&query, MEMORY, DAYS.maxt, "0s").await;
     site.compact(&["--rollups.disable", "--retention.resolution-raw=2d", "--delete-delay=0s"]).await;
     site.compact(&[]).await;
     let [_store, query] = site.serve(&[]).await;
@@ -129,7 +132,8 @@ async fn history_that_is_only_downsampled_is_rolled_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sidecars_send_only_the_hours_without_roll_ups() {
-    let (site, newest) = (Site::new(), TimeRange::new(DAYS.maxt + 1, DAYS.maxt + 2 * HOUR));
+    let site = Site::new();
+    let newest = TimeRange::new(DAYS.maxt + 1, DAYS.maxt + 2 * HOUR);
     let mut servers = Vec::new();
     for (replica, version) in Version::ALL.into_iter().enumerate() {
         let mut folders = site.upload(&MESH, replica, DAYS);
@@ -147,7 +151,8 @@ async fn sidecars_send_only_the_hours_without_roll_ups() {
     site.compact(&["--deduplication.replica-label=replica"]).await;
     let [_store, query] = site.serve(&[&servers[0].0, &servers[1].0]).await;
     compare(&query, TRAFFIC, newest.maxt, RATES).await;
-    let (text, time) = ("sum(increase(istio_requests_total[2d]))", (newest.maxt / 1_000).to_string());
+    let text = "sum(increase(istio_requests_total[2d]))";
+    let time = (newest.maxt / 1_000).to_string();
     let samples = async |resolution| {
         let answer = query
             .query(text, &[("time", &time), ("analyze", "true"), ("max_source_resolution", resolution)])
@@ -158,13 +163,15 @@ async fn sidecars_send_only_the_hours_without_roll_ups() {
             .as_u64()
             .unwrap()
     };
-    let (rolled, raw) = (samples("auto").await, samples("0s").await);
+    let rolled = samples("auto").await;
+    let raw = samples("0s").await;
     assert!(rolled > 0 && rolled * 8 < raw, "{rolled} of {raw}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn late_samples_in_a_receiver_are_not_hidden_by_a_roll_up() {
-    let (site, end) = (Site::new(), (crate::receive::now() / (8 * HOUR) - 4) * 8 * HOUR);
+    let site = Site::new();
+    let end = (crate::receive::now() / (8 * HOUR) - 4) * 8 * HOUR;
     site.upload(&MESH, 0, TimeRange::new(end - DAY, end - 1));
     site.compact(&["--downsampling.disable"]).await;
     let address = free().unwrap();
@@ -180,10 +187,12 @@ async fn late_samples_in_a_receiver_are_not_hidden_by_a_roll_up() {
     let labels = Labels::from_pairs([("__name__", farview_workload::MEMORY), ("pod", "late")]);
     let late = Series { labels, timestamps: vec![end - 5 * HOUR], values: vec![1e15], ..Series::default() };
     remote_write::send(&format!("http://{address}/api/v1/receive"), &[late]).await.unwrap();
-    let (text, time) = ("max_over_time(sum(container_memory_working_set_bytes)[1d:1h])", (end / 1_000 - 1).to_string());
+    let text = "max_over_time(sum(container_memory_working_set_bytes)[1d:1h])";
+    let time = (end / 1_000 - 1).to_string();
     let params = [("time", time.as_str()), ("max_source_resolution", "0s")];
     let raw = query.until(text, &params, "the sample", |answer| answer.json.to_string().contains("\"10000"));
-    let (raw, rolled) = (raw.await.unwrap(), query.query(text, &[("time", &time)]).await.unwrap());
+    let raw = raw.await.unwrap();
+    let rolled = query.query(text, &[("time", &time)]).await.unwrap();
     assert!(uses_rollups(&rolled), "{rolled:?}");
     assert_close(text, &points(&rolled), &points(&raw), EXACT);
 }

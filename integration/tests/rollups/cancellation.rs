@@ -20,7 +20,8 @@ async fn cancel(site: &Site, id: &str) {
 
 /// Returns the answers of new services.
 async fn answers(site: &Site, queries: &[(&str, &str)]) -> Vec<Points> {
-    let ([_store, query], mut all) = (site.serve(&[]).await, Vec::new());
+    let [_store, query] = site.serve(&[]).await;
+    let mut all = Vec::new();
     for (text, resolution) in queries {
         let answer = ask(&query, text, DAYS.maxt, resolution).await;
         assert!(answer.is_complete(), "{answer:?}");
@@ -32,7 +33,8 @@ async fn answers(site: &Site, queries: &[(&str, &str)]) -> Vec<Points> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deletion_is_cancelled_after_its_blocks_were_merged_downsampled_and_rolled_up() {
     let queries = [(LOGINS, "0s"), (LOGINS, "5m"), ("sum by (user) (logins)", "5m"), (TRAFFIC, "5m")];
-    let ([site, untouched], merge) = ([with_logins(), with_logins()], "--deduplication.replica-label=replica");
+    let [site, untouched] = [with_logins(), with_logins()];
+    let merge = "--deduplication.replica-label=replica";
     // The newest blocks are not merged.
     [&site, &untouched]
         .iter()
@@ -69,7 +71,8 @@ async fn a_deletion_is_cancelled_after_its_blocks_were_merged_downsampled_and_ro
 
 #[tokio::test(flavor = "multi_thread")]
 async fn totals_are_restored_although_their_details_expire() {
-    let (site, totals) = (with_logins(), [("sum by (user) (logins)", "5m")]);
+    let site = with_logins();
+    let totals = [("sum by (user) (logins)", "5m")];
     site.compact(&[]).await;
     let before = answers(&site, &totals).await;
     // The first deletion makes the roll-up again from the blocks. The second one rewrites it, when no block is left.
@@ -86,7 +89,8 @@ async fn totals_are_restored_although_their_details_expire() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_compactor_finishes_an_interrupted_cancellation_and_keeps_a_later_deletion() {
-    let (site, memory) = (with_logins(), [(MEMORY, "0s"), (MEMORY, "5m")]);
+    let site = with_logins();
+    let memory = [(MEMORY, "0s"), (MEMORY, "5m")];
     site.compact(&[]).await;
     let before = answers(&site, &memory).await;
     let mistake = delete(&site, farview_workload::MEMORY).await;
@@ -105,7 +109,8 @@ async fn a_compactor_finishes_an_interrupted_cancellation_and_keeps_a_later_dele
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancellation_that_cannot_restore_the_former_state_changes_nothing() {
     let site = with_logins();
-    let (old, id) = (blocks(&site.bucket), delete(&site, "logins").await);
+    let old = blocks(&site.bucket);
+    let id = delete(&site, "logins").await;
     site.compact(&["--downsampling.disable", "--rollups.disable"]).await;
     let new = blocks(&site.bucket);
     let mark = new[0].join("deletion-mark.json");

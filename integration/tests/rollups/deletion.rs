@@ -83,8 +83,8 @@ async fn deleted_series_are_hidden_at_once_and_leave_no_trace_in_the_bucket() {
     site.compact(&[]).await;
     let [_store, query] = site.serve(&[]).await;
     assert_eq!(sightings(&query).await, 6);
-    let (traffic, selector) =
-        (points(&ask(&query, TRAFFIC, DAYS.maxt, "auto").await), format!("--match={{user='{SECRET}'}}"));
+    let traffic = points(&ask(&query, TRAFFIC, DAYS.maxt, "auto").await);
+    let selector = format!("--match={{user='{SECRET}'}}");
 
     let said = delete_series(&site, &[&selector]).await;
     wait_for_sightings(&query, 0).await;
@@ -118,7 +118,8 @@ async fn the_admin_api_deletes_some_hours_of_a_pod_also_from_the_totals() {
     let site = with_logins();
     site.compact(&[]).await;
     let [_store, query] = site.serve(&[]).await;
-    let (from, to) = ((START + 10 * HOUR) / 1_000, (START + 20 * HOUR) / 1_000 - 1);
+    let from = (START + 10 * HOUR) / 1_000;
+    let to = (START + 20 * HOUR) / 1_000 - 1;
     let form = format!("match[]={{pod='login',user='bob'}}&start={from}&end={to}");
     for (flag, status) in [("--no-web.enable-admin-api", 403), ("--web.enable-admin-api", 204)] {
         let flags = [

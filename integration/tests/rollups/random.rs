@@ -34,7 +34,8 @@ const METRICS: [(&str, &str, &str); 3] = [
 
 /// Returns a query, and the bounds of its error if it is eligible for roll-ups.
 fn query(rng: &mut StdRng) -> (String, Option<[f64; 2]>) {
-    let (aggregation, function) = (*AGGREGATIONS.choose(rng).unwrap(), *FUNCTIONS.choose(rng).unwrap());
+    let aggregation = *AGGREGATIONS.choose(rng).unwrap();
+    let function = *FUNCTIONS.choose(rng).unwrap();
     let is_rate = matches!(function, "rate" | "irate" | "increase");
     let (metric, details, kept) = *METRICS[..if is_rate { 2 } else { 3 }].choose(rng).unwrap();
     // Each part is a text, and whether it allows roll-ups.
@@ -71,17 +72,21 @@ fn query(rng: &mut StdRng) -> (String, Option<[f64; 2]>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn random_queries_use_roll_ups_only_if_they_are_eligible() {
-    let (site, day) = (Site::new(), TimeRange::new(START, START + 16 * HOUR - 1));
+    let site = Site::new();
+    let day = TimeRange::new(START, START + 16 * HOUR - 1);
     (0..2).for_each(|replica| drop(site.upload(&MESH, replica, day)));
     site.compact(&["--downsampling.disable"]).await;
     let [_store, service] = site.serve(&[]).await;
-    let (mut rng, mut eligible) = (StdRng::seed_from_u64(farview_testkit::seed()), 0);
+    let mut rng = StdRng::seed_from_u64(farview_testkit::seed());
+    let mut eligible = 0;
     for _ in 0..QUERIES {
         let (text, bounds) = query(&mut rng);
-        let (found, raw) = (ask(&service, &text, day.maxt, "5m").await, ask(&service, &text, day.maxt, "0s").await);
+        let found = ask(&service, &text, day.maxt, "5m").await;
+        let raw = ask(&service, &text, day.maxt, "0s").await;
         assert!(found.is_complete() && !uses_rollups(&raw), "{text}: {found:?}");
         assert_eq!(uses_rollups(&found), bounds.is_some(), "{text}");
-        let (found, raw) = (points(&found), points(&raw));
+        let found = points(&found);
+        let raw = points(&raw);
         match bounds {
             Some(ANY) => assert!(found.keys().eq(raw.keys()), "{text}"),
             Some(bounds) => assert_close(&text, &found, &raw, bounds),

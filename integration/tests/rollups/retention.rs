@@ -71,18 +71,17 @@ async fn the_first_entry_that_matches_a_series_decides() {
     let site = Site::with_pair();
     site.compact(&[]).await;
     let [_store, query] = site.serve(&[]).await;
-    let (memory, pods) =
-        (ask(&query, MEMORY, DAYS.maxt, "auto").await, "sum by (pod) (rate(istio_requests_total[1h]))");
+    let memory = ask(&query, MEMORY, DAYS.maxt, "auto").await;
+    let pods = "sum by (pod) (rate(istio_requests_total[1h]))";
     let requests = ask(&query, pods, DAYS.maxt, "0s").await;
     let config = "--retention.config=
 - {series: istio_requests_total, raw: 0d, 5m: 0d, 1h: 0d}
 - {series: container_cpu_usage_seconds_total, raw: 30d, 5m: 30d, 1h: 30d, rollups: 30d}
 - {series: '{pod!=\"\"}', raw: 90d, 5m: 90d, 1h: 90d}";
-    let (size, before) = (
-        || blocks(&site.bucket).iter().map(|block| block.join("index").metadata().unwrap().len()).max().unwrap(),
-        blocks(&site.bucket),
-    );
-    let (whole, plan) = (size(), site.compact(&[config, "--dry-run"]).await);
+    let size = || blocks(&site.bucket).iter().map(|block| block.join("index").metadata().unwrap().len()).max().unwrap();
+    let before = blocks(&site.bucket);
+    let whole = size();
+    let plan = site.compact(&[config, "--dry-run"]).await;
     assert!(plan.contains("retention entry 1 {__name__=\"istio_requests_total\"}: removes 0 series"), "{plan}");
     assert!(
         plan.contains("retention entry 3 {pod!=\"\"}: removes ") && plan.matches("removes 0 series").count() == 1,

@@ -14,7 +14,8 @@ const RULES: &str = "groups:
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_backfill_adds_only_what_is_missing() {
     let dir = tempfile::tempdir().unwrap();
-    let (dir, rules) = (dir.path(), dir.path().join("rules.yaml"));
+    let dir = dir.path();
+    let rules = dir.join("rules.yaml");
     std::fs::write(&rules, RULES).unwrap();
     std::fs::create_dir(dir.join("bucket")).unwrap();
     let bucket = format!("--objstore.config={}", folder_bucket(&dir.join("bucket")));

@@ -11,9 +11,12 @@ const RULES: &str = "groups: [{name: a, rules: [{alert: Always, expr: vector(1)}
 
 /// Starts a query service and one ruler for each list of arguments, and waits for the findings. The rulers are endpoints if `are_endpoints`, and else a store is.
 async fn expect(rulers: &[&[&str]], are_endpoints: bool, checks: &[&str]) {
-    let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
-    let (dir, of_query): (&Path, _) = (dir.path(), addresses());
-    let (mut running, mut endpoints) = (Vec::new(), vec!["--query.replica-label=replica".to_owned()]);
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let dir: &Path = dir.path();
+    let of_query: _ = addresses();
+    let mut running = Vec::new();
+    let mut endpoints = vec!["--query.replica-label=replica".to_owned()];
     for (n, own) in rulers.iter().enumerate() {
         let mut args = rule_arguments(dir, RULES, &inbox);
         args.extend([format!("--query={}", of_query.0), format!("--data-dir={}/{n}", dir.display())]);

@@ -60,7 +60,8 @@ fn assert_fired_once(episodes: &BTreeMap<(i64, i64), Vec<Received>>, rulers: &Ru
 
 /// Freezes the member that evaluates the first group while its alert fires, until another member has sent a whole later episode.
 async fn freeze_a_member(has_journal: bool) {
-    let (dir, dns) = (tempfile::tempdir().unwrap(), DnsServer::start().await.unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let dns = DnsServer::start().await.unwrap();
     let inbox = Inbox::start(None).await.unwrap();
     let builder = Prometheus::builder().version(Version::Three).arg("--web.enable-remote-write-receiver");
     let prometheus = builder.start().await.unwrap();
@@ -73,7 +74,8 @@ async fn freeze_a_member(has_journal: bool) {
     let bucket = folder_bucket(&dir.path().join("bucket"));
     let rulers = Rulers::start(&binary().unwrap(), dir.path(), &dns, &bucket, &args).unwrap();
     rulers.settled().await.unwrap();
-    let (owner, began) = (rulers.owner_of("group-0").await.unwrap(), now());
+    let owner = rulers.owner_of("group-0").await.unwrap();
+    let began = now();
     let is_new = |alert: &Received| alert.is_firing() && alert.starts_at > began + (FOR + 1) * 1_000;
     let first = arrival(&inbox, "Episode", began, is_new).await;
 
@@ -87,7 +89,8 @@ async fn freeze_a_member(has_journal: bool) {
     assert_eq!(rulers.owner_of("group-0").await.unwrap(), owner);
     let returned = now();
     let last = arrival(&inbox, "Episode", returned, |alert| !alert.is_firing() && alert.starts_at > returned).await;
-    let (from, until) = (first.starts_at - FOR * 1_000, last.starts_at + (PERIOD - FOR) * 1_000);
+    let from = first.starts_at - FOR * 1_000;
+    let until = last.starts_at + (PERIOD - FOR) * 1_000;
     let found = episodes(&inbox, from - 1, until + 1);
     assert_eq!(found.len() as i64, (until - from) / 1_000 / PERIOD, "{found:#?}\n{}", rulers.logs());
     assert_fired_once(&found, &rulers);
@@ -101,16 +104,20 @@ async fn a_member_that_was_frozen_does_not_repeat_old_alerts() {
 #[tokio::test(flavor = "multi_thread")]
 async fn alerts_arrive_once_whatever_is_killed() {
     let rounds = std::env::var("FARVIEW_RULE_ROUNDS").map_or(5, |rounds| rounds.parse().unwrap());
-    let (dir, dns) = (tempfile::tempdir().unwrap(), DnsServer::start().await.unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let dns = DnsServer::start().await.unwrap();
     let mut alertmanager = start_alertmanager(dir.path()).await.unwrap();
-    let (inbox, reference) = (Inbox::start(Some(alertmanager.http)).await.unwrap(), Inbox::start(None).await.unwrap());
-    let (of_queries, mut args) = ([addresses(), addresses()], rule_arguments(dir.path(), &rules(GROUPS), &inbox));
+    let inbox = Inbox::start(Some(alertmanager.http)).await.unwrap();
+    let reference = Inbox::start(None).await.unwrap();
+    let of_queries = [addresses(), addresses()];
+    let mut args = rule_arguments(dir.path(), &rules(GROUPS), &inbox);
     // Alerts last for 20 s. The ratio to the time of a takeover is still much worse than with the default of a minute.
     args[3] = "--resend-delay=5s".to_owned();
     args.extend(of_queries.map(|(http, _)| format!("--query={http}")));
     let mut rulers =
         Rulers::start(&binary().unwrap(), dir.path(), &dns, &folder_bucket(&dir.path().join("bucket")), &args).unwrap();
-    let (mut queries, args) = (Vec::new(), [rulers.endpoint.clone(), format!("--farview.dns-server={}", dns.addr())]);
+    let mut queries = Vec::new();
+    let args = [rulers.endpoint.clone(), format!("--farview.dns-server={}", dns.addr())];
     for (n, addresses) in of_queries.into_iter().enumerate() {
         queries.push(start(dir.path(), &format!("query-{n}"), addresses, &args).await);
     }
@@ -129,7 +136,8 @@ async fn alerts_arrive_once_whatever_is_killed() {
     }
     assert!(owners.len() > 1, "the groups are not divided");
 
-    let (began, mut random) = (now(), StdRng::seed_from_u64(farview_testkit::seed()));
+    let began = now();
+    let mut random = StdRng::seed_from_u64(farview_testkit::seed());
     for round in 0..rounds {
         let member = random.random_range(0..3);
         let mut victims: Vec<_> = match round % 5 {
@@ -176,7 +184,8 @@ async fn alerts_arrive_once_whatever_is_killed() {
     assert!(found.keys().eq(&expected));
     assert_fired_once(&found, &rulers);
     for n in 0..GROUPS {
-        let (mut always, group) = (inbox.named("Always"), n.to_string());
+        let mut always = inbox.named("Always");
+        let group = n.to_string();
         always.retain(|alert| alert.labels["group"] == group && alert.arrived > began);
         super::assert_uninterrupted(&always);
         assert!(always.last().unwrap().ends_at > ended);

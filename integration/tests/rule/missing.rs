@@ -23,14 +23,16 @@ const RULES: &str = r#"groups:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_data_keep_alerts_as_they_are_and_are_made_up() {
-    let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
     let target = ScrapeTarget::start(1).await.unwrap();
     let builder = Prometheus::builder().external_label("cluster", "west").job("app", [target.addr()]);
     let prometheus = builder.interval(std::time::Duration::from_secs(2)).start().await.unwrap();
     let mut sidecar =
         start(dir.path(), "sidecar", addresses(), &[format!("--prometheus.url={}", prometheus.url())]).await;
     prometheus.wait_for("up", 1).await.unwrap();
-    let (of_query, of_ruler) = (addresses(), addresses());
+    let of_query = addresses();
+    let of_ruler = addresses();
     let mut args = rule_arguments(dir.path(), RULES, &inbox);
     args.extend([format!("--query={}", of_query.0), format!("--data-dir={}", dir.path().display())]);
     args.extend(

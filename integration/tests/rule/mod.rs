@@ -86,8 +86,10 @@ async fn shown_rule(service: &Farview, name: &str) -> Value {
 
 /// Waits until a rule that records `time()` has reached the present, and checks that each second since `from` has exactly one sample.
 async fn assert_each_second(url: &str, metric: &str, from: i64) {
-    let (from, until) = (from / 1_000, now() / 1_000);
-    let (query, time) = (format!("{metric}[{}ms]", (until - from) * 1_000 + 500), until.to_string());
+    let from = from / 1_000;
+    let until = now() / 1_000;
+    let query = format!("{metric}[{}ms]", (until - from) * 1_000 + 500);
+    let time = until.to_string();
     let check = async || {
         tokio::time::sleep(Duration::from_millis(200)).await;
         let answer = Answer::get(url, "/api/v1/query", &[("query", &query), ("time", &time)]).await.unwrap().json;

@@ -45,18 +45,22 @@ async fn next_tick(inbox: &Inbox, cluster: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rules_go_on_without_a_replica_a_ruler_and_a_cluster() {
-    let (dir, target) = (tempfile::tempdir().unwrap(), ScrapeTarget::start(1).await.unwrap());
-    let (dir, inboxes) = (dir.path(), [Inbox::start(None).await.unwrap(), Inbox::start(None).await.unwrap()]);
+    let dir = tempfile::tempdir().unwrap();
+    let target = ScrapeTarget::start(1).await.unwrap();
+    let dir = dir.path();
+    let inboxes = [Inbox::start(None).await.unwrap(), Inbox::start(None).await.unwrap()];
     let (first, mut second, mut edge) = tokio::join!(
         server(dir, &target, "main", "0"),
         server(dir, &target, "main", "1"),
         server(dir, &target, "edge", "0")
     );
-    let (of_query, of_rulers) = (addresses(), [addresses(), addresses()]);
+    let of_query = addresses();
+    let of_rulers = [addresses(), addresses()];
     let endpoints = [first.1.grpc, second.1.grpc, edge.1.grpc, of_rulers[0].1, of_rulers[1].1];
     let mut args = endpoints.map(|address| format!("--endpoint={address}")).to_vec();
     args.push("--query.replica-label=replica".to_owned());
-    let (query, mut rulers) = (start(dir, "query", of_query, &args).await, Vec::new());
+    let query = start(dir, "query", of_query, &args).await;
+    let mut rulers = Vec::new();
     for (n, inbox) in inboxes.iter().enumerate() {
         let mut args = rule_arguments(dir, RULES, inbox);
         args.extend([format!("--query={}", of_query.0), format!("--data-dir={}/{n}", dir.display())]);

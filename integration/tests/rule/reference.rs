@@ -127,7 +127,8 @@ async fn results(url: &str, start: i64) -> BTreeSet<String> {
 
 /// Returns the first message of each alert as firing, and as resolved.
 fn changes(inbox: &Inbox, start: i64) -> BTreeSet<String> {
-    let (mut known, mut lines) = (BTreeSet::new(), BTreeSet::new());
+    let mut known = BTreeSet::new();
+    let mut lines = BTreeSet::new();
     for alert in inbox.all() {
         let end = (!alert.is_firing()).then(|| (alert.ends_at - start) / 1_000);
         let change = format!("{} from {} to {end:?}", sorted(&alert.labels), (alert.starts_at - start) / 1_000);
@@ -155,7 +156,8 @@ async fn skipped(prometheus: &Prometheus, farview: &Farview) -> BTreeSet<String>
 
 /// Returns false if the machine was too busy for a comparison.
 async fn compare(prometheus: &Prometheus, farview: &Farview, write_url: &str, inboxes: [&Inbox; 2]) -> bool {
-    let (start, skipped_before) = ((now() / 1_000 + 3) * 1_000, skipped(prometheus, farview).await);
+    let start = (now() / 1_000 + 3) * 1_000;
+    let skipped_before = skipped(prometheus, farview).await;
     remote_write::send(write_url, &series(start)).await.unwrap();
     remote_write::send(&format!("{}/api/v1/write", prometheus.url()), &series(start)).await.unwrap();
     let time = (start / 1_000 + 3).to_string();
@@ -169,8 +171,8 @@ async fn compare(prometheus: &Prometheus, farview: &Farview, write_url: &str, in
     }
     let series = [results(&prometheus.url(), start).await, results(&farview.url(), start).await];
     for ([expected, found], least) in [(series, 150), (inboxes.map(|inbox| changes(inbox, start)), 10)] {
-        let (lacking, extra): (Vec<_>, Vec<_>) =
-            (expected.difference(&found).collect(), found.difference(&expected).collect());
+        let lacking: Vec<_> = expected.difference(&found).collect();
+        let extra: Vec<_> = found.difference(&expected).collect();
         assert!(lacking.is_empty() && extra.is_empty(), "lacking {lacking:#?}, extra {extra:#?}\n{}", farview.log());
         assert!(expected.len() >= least, "{expected:#?}");
     }
@@ -183,7 +185,8 @@ async fn series_and_alerts_are_those_of_prometheus() {
     for _ in 0..3 {
         let dir = tempfile::tempdir().unwrap();
         let inboxes = [Inbox::start(None).await.unwrap(), Inbox::start(None).await.unwrap()];
-        let (write_address, mut args) = (free().unwrap(), rule_arguments(dir.path(), RULES, &inboxes[1]));
+        let write_address = free().unwrap();
+        let mut args = rule_arguments(dir.path(), RULES, &inboxes[1]);
         args.extend(["--receive".to_owned(), format!("--remote-write.address={write_address}")]);
         args.extend([format!("--data-dir={}", dir.path().display()), "--query.replica-label=tenant_id".to_owned()]);
         let farview = start(dir.path(), "all", addresses(), &args).await;

@@ -39,13 +39,16 @@ async fn interrupt(ruler: &mut Farview) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn state_survives_moved_rules_renamed_files_and_restarts() {
-    let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
-    let (of_query, mut args) = (addresses(), rule_arguments(dir.path(), RULES, &inbox));
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    let mut args = rule_arguments(dir.path(), RULES, &inbox);
     args.extend([format!("--grpc-query-endpoint={}", of_query.1), format!("--data-dir={}", dir.path().display())]);
     let mut ruler = start(dir.path(), "rule", addresses(), &args).await;
     let query = start(dir.path(), "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
     query.until("removed", &[], "a result", |answer| !answer.vector().is_empty()).await.unwrap();
-    let (began, since) = (now(), pending_since(&ruler).await);
+    let began = now();
+    let since = pending_since(&ruler).await;
     arrival(&inbox, "Firing", 0, Received::is_firing).await;
 
     std::fs::write(dir.path().join("invalid.rules"), "groups: [{name: a, rules: [{alert: A, expr: 'up{'}]}]").unwrap();
@@ -85,7 +88,8 @@ async fn state_survives_moved_rules_renamed_files_and_restarts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ruler_without_storage_continues_from_its_remote_write_endpoint() {
-    let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
     let builder = Prometheus::builder().version(Version::Three).arg("--web.enable-remote-write-receiver");
     let prometheus =
         builder.arg("--web.route-prefix=/p").arg("--web.external-url=http://localhost/p").start().await.unwrap();
@@ -111,7 +115,8 @@ async fn a_ruler_without_storage_continues_from_its_remote_write_endpoint() {
     let mut ruler = start(dir.path(), "rule", addresses(), &args).await;
     let labels = arrival(&inbox, "Firing", 0, Received::is_firing).await.labels;
     assert_eq!(labels, json!({"alertname": "Firing", "severity": "page", "ruler": "a", "added": "by relabelling"}));
-    let (began, since) = (now(), pending_since(&ruler).await);
+    let began = now();
+    let since = pending_since(&ruler).await;
     assert_each_second(&prometheus.url(), "clock{ruler='a', added!=''}", began).await;
 
     interrupt(&mut ruler).await;

@@ -17,7 +17,8 @@ async fn alerts_read_results_that_are_stored_under_other_labels() {
     let prometheus = builder.start().await.unwrap();
     let drop_label = json!([{"action": "labeldrop", "regex": "ruler_replica"}]);
     for (name, label, relabel) in [("dropped", "ruler_replica", drop_label), ("kept", "region", json!([]))] {
-        let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let inbox = Inbox::start(None).await.unwrap();
         let rules = json!({"groups": [{"name": name, "rules": [
             {"record": name, "expr": "vector(7)", "labels": {"region": "north"}},
             {"alert": "Errors", "expr": format!("{name} > 0")},
@@ -52,8 +53,10 @@ fn rules(owner: u32, hold: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_alert_on_a_recorded_series_survives_restarts_and_changed_labels() {
-    let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
-    let (of_query, mut args) = (addresses(), rule_arguments(dir.path(), &rules(0, "1s"), &inbox));
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    let mut args = rule_arguments(dir.path(), &rules(0, "1s"), &inbox);
     args.extend([format!("--query={}", of_query.0), format!("--data-dir={}", dir.path().display())]);
     args.push("--label=ruler=\"global\"".to_owned());
     let mut ruler = start(dir.path(), "rule", addresses(), &args).await;
@@ -119,7 +122,8 @@ async fn the_end_of_an_alert_does_not_resolve_another_one_that_is_sent_with_the_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_process_needs_no_password_for_its_own_rules() {
-    let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
     let web = dir.path().join("web.yml");
     std::fs::write(&web, "basic_auth_users: {user: '$2b$04$n3VptnmFgem4kpn5c0E13uRbp2SlnJSj2PPjZtqga6zbRNMpw3/2S'}")
         .unwrap();
@@ -134,7 +138,8 @@ async fn one_process_needs_no_password_for_its_own_rules() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_group_skips_times_and_reaches_the_present() {
-    let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
     // Each time of the costly rule takes three intervals, also as a step of a range query.
     let answer = async |Form(form): Form<HashMap<String, String>>| {
         let time = |name: &str| form.get(name).map_or(0.0, |text| text.parse::<f64>().unwrap());
@@ -165,7 +170,8 @@ async fn a_slow_group_skips_times_and_reaches_the_present() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_alert_keeps_its_start_if_the_ruler_stops_during_its_first_evaluation() {
-    let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
     // This query service does not have the results of the ruler, like one that has not noticed its restart yet.
     let answer = async |Form(form): Form<HashMap<String, String>>| {
         if form["query"] == "endless" {
@@ -193,7 +199,8 @@ async fn an_alert_keeps_its_start_if_the_ruler_stops_during_its_first_evaluation
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_query_is_repeated_if_its_answer_may_have_a_part_of_a_write_request() {
-    let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
     let asked = std::sync::Arc::new(parking_lot::Mutex::new(std::collections::HashSet::new()));
     // At every second time, the first answer has the info.
     let answer = async move |Form(form): Form<HashMap<String, String>>| {

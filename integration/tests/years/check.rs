@@ -61,7 +61,8 @@ impl<'a> Comparison<'a> {
             let late = group.members.iter().fold(0, |all, record| all | record.late.get(hour, series));
             // An estimate can count a late sample twice, but never has more samples than a complete hour.
             let twice = if self.has_estimates { sum & (accepted & late) << 1 } else { 0 };
-            let (once, count) = (sum - twice, (sum - twice).count_ones() + 2 * twice.count_ones());
+            let once = sum - twice;
+            let count = (sum - twice).count_ones() + 2 * twice.count_ones();
             let is_right = once & !accepted == 0 && once & twice >> 1 == 0 && count <= PER_HOUR;
             ensure!(is_right, "{labels} has doubled or invented samples: {}", show(sum, hour));
             *group.found.get_mut(hour, series) |= once | twice >> 1;

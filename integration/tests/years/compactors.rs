@@ -55,7 +55,8 @@ impl Compactors {
     }
 
     fn new_member(&self) -> Compactor {
-        let (line, folder) = (Line::new(&self.site.storage), temporary_folder());
+        let line = Line::new(&self.site.storage);
+        let folder = temporary_folder();
         let mut flags =
             vec![self.site.bucket_flag(folder.path(), &line), format!("--data-dir={}", folder.path().display())];
         for (name, period) in ["raw", "5m", "1h"].into_iter().zip(self.retention) {

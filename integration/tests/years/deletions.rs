@@ -29,7 +29,8 @@ fn forget(samples: &mut Sums, range: TimeRange) {
 impl World {
     /// Requests the next deletion when it is time. The samples of a finished one must be in no answer.
     pub(crate) async fn delete_series(&mut self) -> anyhow::Result<()> {
-        let (bucket, now) = (Line::new(&self.site.storage).bucket(), self.now());
+        let bucket = Line::new(&self.site.storage).bucket();
+        let now = self.now();
         let mut finished = deletions::read(&bucket, FINISHED, &[]).await?.requests;
         finished.retain(|request| !request.is_cancelled);
         finished.iter().for_each(|request| forget(&mut self.sender.record.accepted, request.deletion.range));
@@ -43,7 +44,8 @@ impl World {
         // With a detail label, the roll-ups have to be made again.
         matchers.extend((day % 2 == 0).then_some(Matcher::new(MatchOp::NotEqual, "pod", "")?));
         let deletion = Deletion { matchers, range: TimeRange::new(day * DAY, (day + 1) * DAY - 1) };
-        let (range, required) = (deletion.range, &mut self.sender.record.required);
+        let range = deletion.range;
+        let required = &mut self.sender.record.required;
         let request = Request::new(deletion, now, now);
         self.mistake = Some(Mistake {
             id: request.id,
@@ -57,7 +59,8 @@ impl World {
 
     /// Cancels the last deletion when it is time. Its samples must be in all answers again as soon as the services can know that.
     pub(crate) async fn cancel_deletion(&mut self) -> anyhow::Result<()> {
-        let (bucket, now) = (Line::new(&self.site.storage).bucket(), self.now());
+        let bucket = Line::new(&self.site.storage).bucket();
+        let now = self.now();
         let is_healthy = self.services.all().all(|service| !service.is_impaired());
         let Some(mistake) = self.mistake.take_if(|mistake| mistake.noticed <= now && is_healthy) else { return Ok(()) };
         let open = deletions::read(&bucket, OPEN, &[]).await?;

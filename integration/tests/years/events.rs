@@ -31,7 +31,8 @@ impl World {
     }
 
     async fn change_server(&mut self, duration: i64) -> Option<String> {
-        let (now, random) = (self.now(), &mut self.random);
+        let now = self.now();
+        let random = &mut self.random;
         let server = self.servers.iter_mut().filter(|server| server.service.is_some()).choose(random)?;
         let event = match random.random_range(0..20) {
             0..4 => {
@@ -81,7 +82,8 @@ impl World {
     }
 
     async fn scale_servers(&mut self) -> Option<String> {
-        let (cluster, number) = (*CLUSTERS.choose(&mut self.random)?, self.servers.len());
+        let cluster = *CLUSTERS.choose(&mut self.random)?;
+        let number = self.servers.len();
         let members = self.servers.iter_mut().filter(|server| server.record.cluster == cluster && !server.is_removed());
         let members: Vec<&mut Server> = members.collect();
         if members.len() == 1 {
@@ -124,7 +126,8 @@ impl World {
         let is_store = subject == Subject::Stores;
         let fewest = if is_store && !self.services.has_shards { 1 } else { 2 };
         let members = if is_store { &mut self.services.stores } else { &mut self.services.receivers };
-        let (at, change) = (self.random.random_range(0..members.len()), self.random.random_range(0..3));
+        let at = self.random.random_range(0..members.len());
+        let change = self.random.random_range(0..3);
         let name = format!("{} {}", if is_store { "store" } else { "receiver" }, members[at].address());
         if change == 2 {
             self.site.network.cut(members[at].ip, duration);
@@ -214,7 +217,8 @@ impl World {
 
     /// Does what `farview tools bucket cleanup` or `mark` does.
     async fn use_tools(&mut self) -> anyhow::Result<Option<String>> {
-        let (bucket, fetched) = (Line::new(&self.site.storage).bucket(), self.blocks().await);
+        let bucket = Line::new(&self.site.storage).bucket();
+        let fetched = self.blocks().await;
         if self.random.random() {
             let policy = Policy {
                 now: self.now(),
@@ -230,7 +234,8 @@ impl World {
         let live =
             fetched.blocks.iter().filter(|(_, block)| block.deletion.is_none() && block.meta.stats.num_series > 0);
         let Some((&id, _)) = live.rev().nth(self.random.random_range(0..20)) else { return Ok(None) };
-        let (details, reason) = (String::new(), "manual".to_owned());
+        let details = String::new();
+        let reason = "manual".to_owned();
         let mark = NoCompactMark { id, version: 1, details, no_compact_time: self.now() / 1_000, reason };
         bucket.put(&format!("{id}/{}", NoCompactMark::NAME), serde_json::to_vec(&mark)?.into()).await?;
         Ok(Some(format!("block {id} is excluded from compaction")))

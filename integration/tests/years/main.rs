@@ -65,7 +65,8 @@ fn setting(name: &str, default: u64) -> u64 {
 
 /// Operates an installation, and returns whether all of its answers were right.
 async fn operate(seed: u64, days: u64) -> bool {
-    let (start, mut world) = (Instant::now(), World::new(seed, days as i64 * DAY).await);
+    let start = Instant::now();
+    let mut world = World::new(seed, days as i64 * DAY).await;
     let result = world.run().await;
     match &result {
         Ok(()) => println!("seed {seed}: {days} days in {:.0?}, {}", start.elapsed(), world.summary()),
@@ -76,7 +77,8 @@ async fn operate(seed: u64, days: u64) -> bool {
 
 /// Operates the rulers, and returns whether all of their alerts and results were right.
 async fn operate_rulers(seed: u64, days: u64) -> bool {
-    let (start, rounds) = (Instant::now(), 3 * days as i64);
+    let start = Instant::now();
+    let rounds = 3 * days as i64;
     let mut rulers = rulers::Rulers::new(seed, rounds).await;
     let result = rulers.run(rounds).await;
     match &result {

@@ -38,8 +38,10 @@ impl Request {
     }
 
     pub(crate) async fn ask(&self, service: &Service) -> anyhow::Result<Answer> {
-        let (start, end) = (rfc3339(self.range.mint + HOUR - 1), rfc3339(self.range.maxt));
-        let (dedup, seconds) = (self.deduplicates, self.resolution / 1_000);
+        let start = rfc3339(self.range.mint + HOUR - 1);
+        let end = rfc3339(self.range.maxt);
+        let dedup = self.deduplicates;
+        let seconds = self.resolution / 1_000;
         let options = format!("start={start}&end={end}&step=1h&dedup={dedup}&max_source_resolution={seconds}s");
         Answer::of(service, &self.text(), &options).await
     }
@@ -78,7 +80,9 @@ fn series(json: &Value) -> anyhow::Result<(Labels, Vec<(i64, u64)>)> {
 
 impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (from, to, minutes) = (rfc3339(self.range.mint), rfc3339(self.range.maxt), self.resolution / MINUTE);
+        let from = rfc3339(self.range.mint);
+        let to = rfc3339(self.range.maxt);
+        let minutes = self.resolution / MINUTE;
         write!(f, "{} from {from} to {to}, resolution {minutes}m, deduplication {}", self.text(), self.deduplicates)
     }
 }

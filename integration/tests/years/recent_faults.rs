@@ -50,7 +50,9 @@ impl RecentFaults {
 impl World {
     /// Records the present faults.
     pub(crate) fn note_faults(&mut self) {
-        let (uptime, recent_faults, services) = (self.site.clock.uptime(), &mut self.recent_faults, &self.services);
+        let uptime = self.site.clock.uptime();
+        let recent_faults = &mut self.recent_faults;
+        let services = &self.services;
         for server in self.servers.iter().filter(|server| server.has_recent_fault()) {
             recent_faults.subjects.insert(Subject::Sidecar(server.record.replica.clone()), uptime);
         }

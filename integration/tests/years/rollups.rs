@@ -30,8 +30,8 @@ impl World {
             ["sum by (cluster, generation) (scraped)", "max by (cluster, generation) (max_over_time(scraped[35m]))"]
         {
             let service = &self.services.queries[0];
-            let (rolled, raw) =
-                (Answer::of(service, text, &options("5m")).await?, Answer::of(service, text, &options("0s")).await?);
+            let rolled = Answer::of(service, text, &options("5m")).await?;
+            let raw = Answer::of(service, text, &options("0s")).await?;
             if lacks_data(&rolled) || lacks_data(&raw) || !uses_rollups(&rolled) {
                 continue;
             }
@@ -44,7 +44,8 @@ impl World {
                     })
                     .collect()
             };
-            let (rolled, raw) = (points(&rolled), points(&raw));
+            let rolled = points(&rolled);
+            let raw = points(&raw);
             let [invented, lacking] =
                 [rolled.difference(&raw), raw.difference(&rolled)].map(|all| all.take(10).collect::<Vec<_>>());
             ensure!(

@@ -93,10 +93,8 @@ impl Model {
         let timestamps: Vec<i64> = (from / INTERVAL..until / INTERVAL).map(|step| step * INTERVAL).collect();
         let values = timestamps.iter().map(|time| self.load(cluster, *time)).collect();
         let chunks = AggrChunk::pack(&Samples { timestamps, values, ..Samples::default() }).unwrap();
-        let (labels, range) = (
-            Labels::from_pairs([("cluster", CLUSTERS[cluster]), ("replica", replica)]),
-            TimeRange::new(from, i64::MAX),
-        );
+        let labels = Labels::from_pairs([("cluster", CLUSTERS[cluster]), ("replica", replica)]);
+        let range = TimeRange::new(from, i64::MAX);
         let tsdbs = vec![TsdbInfo { labels: labels.clone(), range }];
         let info = EndpointInfo {
             instance_id: labels.to_string(),

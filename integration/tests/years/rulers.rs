@@ -56,7 +56,8 @@ impl Rulers {
     pub(crate) async fn new(seed: u64, rounds: i64) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let now = EPOCH + random.random_range(1..1_000) * HOUR + random.random_range(0..3_600) * 1_000;
-        let (site, model) = (Site::install(now, Pods::new(seed, DAY, now)), Model { seed });
+        let site = Site::install(now, Pods::new(seed, DAY, now));
+        let model = Model { seed };
         let mut sidecars = Vec::new();
         for (cluster, replica) in [(0, "a"), (0, "b"), (1, "a")] {
             let sidecar = Sidecar::default();
@@ -153,7 +154,8 @@ impl Rulers {
     }
 
     async fn event(&mut self, round: i64) -> String {
-        let (at, now) = (self.random.random_range(0..3), self.site.clock.now());
+        let at = self.random.random_range(0..3);
+        let now = self.site.clock.now();
         match self.random.random_range(0..11) {
             0..3 => {
                 let duration = self.outage();
@@ -219,7 +221,8 @@ impl Rulers {
     /// Compares the firing alerts with those that the complete data give for the last evaluations. `first_times` has an
     /// evaluation time of each alert about the load.
     async fn check_alerts(&mut self, first_times: [i64; 3]) -> anyhow::Result<()> {
-        let (json, now) = (self.get("alerts").await?, self.site.clock.now());
+        let json = self.get("alerts").await?;
+        let now = self.site.clock.now();
         if now - self.disturbed < INTERVAL {
             return Ok(());
         }
@@ -261,7 +264,8 @@ impl Rulers {
     /// Checks that each rule has the result of the complete data for each of its times since `from`.
     async fn check_series(&self, from: i64) -> anyhow::Result<()> {
         for (name, stamp, expected) in self.model.series() {
-            let (times, found) = (self.times(stamp, from).await?, self.samples(name, from).await?);
+            let times = self.times(stamp, from).await?;
+            let found = self.samples(name, from).await?;
             for (cluster, value) in expected {
                 let of = |time: &i64| found.get(cluster).and_then(|points| points.get(time)).copied();
                 let wrong: Vec<_> = times.iter().filter(|time| of(time) != Some(value(**time))).collect();
@@ -292,7 +296,8 @@ impl Rulers {
 
     pub(crate) async fn run(&mut self, rounds: i64) -> anyhow::Result<()> {
         tokio::time::sleep(millis(5 * INTERVAL + 2 * OFFSET)).await;
-        let (from, long_outage) = (self.site.clock.now() - INTERVAL, self.random.random_range(0..rounds));
+        let from = self.site.clock.now() - INTERVAL;
+        let long_outage = self.random.random_range(0..rounds);
         let first =
             async |stamp| self.times(stamp, from - MINUTE - OFFSET).await?.first().copied().context("no evaluation");
         let first_times = [first("direct:time").await?, first("chain:time").await?, first("pushed:time").await?];

@@ -41,7 +41,8 @@ impl Sender {
         }
         self.queue.retain(|(time, _)| now - time < MAX_AGE);
         let (Some(first), Some(last)) = (self.queue.first(), self.queue.last()) else { return Ok(None) };
-        let (range, request) = (TimeRange::new(first.0, last.0), Request::new(&site.pods.series(&self.queue)));
+        let range = TimeRange::new(first.0, last.0);
+        let request = Request::new(&site.pods.series(&self.queue));
         let mut refusal = None;
         for receiver in receivers {
             for &sample in &self.queue {

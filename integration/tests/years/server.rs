@@ -142,7 +142,8 @@ impl Server {
 
     /// Returns the times of its uploaded blocks, unless it may have late samples for them.
     pub(crate) fn uploaded_completely(&self) -> TimeRange {
-        let (uploads, labels) = (self.site.storage.uploads.lock(), self.labels());
+        let uploads = self.site.storage.uploads.lock();
+        let labels = self.labels();
         let own = uploads.iter().filter(|upload| upload.labels == labels && !self.accepts_late);
         own.fold(TimeRange::EMPTY, |range, upload| range.union(upload.range))
     }

@@ -41,13 +41,16 @@ impl Response {
 impl Service {
     /// Creates a machine behind a DNS name. Nothing runs on it yet.
     pub(crate) fn machine(site: &Arc<Site>, name: &'static str) -> Self {
-        let (ip, line, disk) = (site.network.add(name), Line::of_service(&site.storage), Arc::new(temporary_folder()));
+        let ip = site.network.add(name);
+        let line = Line::of_service(&site.storage);
+        let disk = Arc::new(temporary_folder());
         Self { ip, line, member: ip.to_string(), disk, site: Arc::clone(site), stop: Default::default(), task: None }
     }
 
     /// Returns the flags for its listeners and its shutdown, followed by `flags`.
     pub(crate) fn flags(&self, flags: &[String]) -> Vec<String> {
-        let (grpc, http) = (self.address(), SocketAddr::new(self.ip, HTTP));
+        let grpc = self.address();
+        let http = SocketAddr::new(self.ip, HTTP);
         let own = [format!("--grpc-address={grpc}"), format!("--http-address={http}")];
         let grace = ["--grpc-grace-period=0s", "--http-grace-period=0s"].map(str::to_owned);
         own.into_iter().chain(grace).chain(flags.iter().cloned()).collect()

@@ -35,10 +35,12 @@ pub(crate) struct Sidecar(pub(crate) Arc<Mutex<View>>);
 
 impl Sidecar {
     pub(crate) async fn start(&self, site: &Arc<Site>, name: &'static str) -> Service {
-        let (machine, process) = (Service::machine(site, name), Process::for_test("sidecar"));
+        let machine = Service::machine(site, name);
+        let process = Process::for_test("sidecar");
         // All services have the same flags for their servers.
         let config: farview_query::Config = farview_config::parse(machine.flags(&[])).unwrap();
-        let (flags, budget) = (config.as_ref(), Budget::root("sidecar", MEMORY));
+        let flags = config.as_ref();
+        let budget = Budget::root("sidecar", MEMORY);
         let limits = LeafLimits { concurrency: 4, budget, request_bytes: MEMORY, timeout: Duration::from_secs(60) };
         let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
             .add_service(LeafService::server(Arc::new(self.clone()), limits))
@@ -63,7 +65,9 @@ impl Store for Sidecar {
         if metric_of(&request.matchers) == Some("slow") {
             tokio::time::sleep(SLOW_READ).await;
         }
-        let (view, budget, mut found) = (self.0.lock(), Budget::root("sidecar", MEMORY), Vec::new());
+        let view = self.0.lock();
+        let budget = Budget::root("sidecar", MEMORY);
+        let mut found = Vec::new();
         let external = &view.info.label_sets[0];
         let matches = |labels: &Labels, matcher: &Matcher| {
             matcher.matches(external.get(matcher.name()).or(labels.get(matcher.name())).unwrap_or_default())

@@ -37,7 +37,8 @@ impl Site {
     /// Creates the surroundings of all services that run in this process from now on.
     pub(crate) fn install(now: i64, pods: Pods) -> Arc<Self> {
         let clock = Arc::new(Clock::new(now));
-        let (network, storage) = (Arc::new(Network::new(&clock)), Arc::new(Storage::new(&clock)));
+        let network = Arc::new(Network::new(&clock));
+        let storage = Arc::new(Storage::new(&clock));
         let site = Arc::new(Self { clock, network, storage, pods: Arc::new(pods), lines: Mutex::default() });
         *CURRENT.lock() = Some(Arc::clone(&site));
         farview_host::simulate(&Host);

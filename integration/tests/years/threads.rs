@@ -19,7 +19,8 @@ static TURN: Mutex<Option<Turn>> = Mutex::new(None);
 
 /// Returns a future that gives `work` a turn whenever it is polled.
 pub(crate) fn run(work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
-    let ((resume, begin), (end, ended)) = (channel(), channel());
+    let (resume, begin) = channel();
+    let (end, ended) = channel();
     let runtime = tokio::runtime::Handle::current();
     std::thread::spawn(move || {
         let (Ok(waker), _within) = (begin.recv(), runtime.enter()) else { return };

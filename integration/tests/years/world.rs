@@ -196,7 +196,8 @@ impl World {
     fn slow_down(&mut self) -> Option<std::net::IpAddr> {
         let sidecars = self.servers.iter().filter_map(|server| Some(server.service.as_ref()?.ip));
         let all: Vec<_> = sidecars.chain(self.services.all().map(|service| service.ip)).collect();
-        let (ip, delay) = (*all.choose(&mut self.random)?, self.duration(20, 4_000));
+        let ip = *all.choose(&mut self.random)?;
+        let delay = self.duration(20, 4_000);
         self.random.random_bool(0.15).then(|| {
             self.log.push(format!("{} the line to {ip} has a delay of {delay} ms", rfc3339(self.now())));
             self.site.network.delay(ip, delay);
@@ -213,8 +214,8 @@ impl World {
     /// Checks a random time range. A warning about other times must not be the only one for missing samples.
     async fn check_some_time(&mut self) -> anyhow::Result<()> {
         let start = self.now() - self.duration(HOUR, self.now() - EPOCH);
-        let (range, resolution) =
-            (TimeRange::new(start, start + self.duration(HOUR, 7 * DAY)), self.random.random_range(0..3));
+        let range = TimeRange::new(start, start + self.duration(HOUR, 7 * DAY));
+        let resolution = self.random.random_range(0..3);
         self.check(resolution, range).await.map(drop)
     }
 
@@ -273,7 +274,8 @@ impl World {
         }
         let fetched = self.blocks().await;
         for block in fetched.blocks.values().filter(|block| block.deletion.is_none()) {
-            let (meta, age) = (&block.meta, self.now() - block.meta.max_time);
+            let meta = &block.meta;
+            let age = self.now() - block.meta.max_time;
             let retention = self.compactors.retention[RESOLUTIONS.binary_search(&meta.resolution()).unwrap()];
             let is_overdue = retention > 0 && age > retention + 20 * DAY && meta.stats.num_series > 0;
             ensure!(
@@ -309,11 +311,15 @@ impl World {
         });
         for (id, block) in &self.blocks().await.blocks {
             let meta = &block.meta;
-            let (from, to, sources) = (rfc3339(meta.min_time), rfc3339(meta.max_time), meta.compaction.sources.len());
-            let (labels, minutes) = (meta.external_labels(), meta.resolution() / MINUTE);
+            let from = rfc3339(meta.min_time);
+            let to = rfc3339(meta.max_time);
+            let sources = meta.compaction.sources.len();
+            let labels = meta.external_labels();
+            let minutes = meta.resolution() / MINUTE;
             let excluded = if block.objects.no_compact_mark.is_some() { ", no-compact" } else { "" };
             let marked = block.deletion.map(|time| format!(", marked {}", rfc3339(time))).unwrap_or_default();
-            let (labels, created) = (labels.labels(), rfc3339(id.time()));
+            let labels = labels.labels();
+            let created = rfc3339(id.time());
             writeln!(
                 text,
                 "{id} {labels} {minutes}m {from} {to}, {sources} sources, created {created}{excluded}{marked}"

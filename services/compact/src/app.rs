@@ -60,7 +60,8 @@ fn join_members(config: &Config, process: &Process, host: &str) -> anyhow::Resul
 }
 
 fn rules(config: &Config) -> anyhow::Result<Rules> {
-    let (compaction, downsampling) = (&config.compaction, !config.deletion.no_downsampling);
+    let compaction = &config.compaction;
+    let downsampling = !config.deletion.no_downsampling;
     let jobs = (config.schedule.compactions.max(1) + config.schedule.downsamplings.max(1)) as u64;
     let memory = fit_memory("--farview.compact-memory", config.compaction.memory.get() * jobs, 70) / jobs;
     Ok(Rules {
@@ -104,7 +105,8 @@ pub(crate) fn service(config: &Config, process: &Process, bucket: Bucket, member
         tracing::warn!("{text}; set --retention.rollups if all data must expire");
     }
     // Roll-ups are merged by a planner of their own.
-    let (retention, replica_labels) = (rules.retention.of_rollups(), Vec::new());
+    let retention = rules.retention.of_rollups();
+    let replica_labels = Vec::new();
     let of_rollups =
         Rules { ranges: ranges(1), downsampling: false, vertical: true, retention, replica_labels, ..rules.clone() };
     let metrics = Metrics::register(&mut Registry::default());

@@ -145,7 +145,8 @@ pub(crate) async fn read_all<S: Storage>(storage: &S, cache: &Cache) -> Result<C
     });
     let reads: Vec<_> = reads.collect();
     let mut read = stream::iter(reads).buffered(READS_AT_ONCE);
-    let (mut listed, mut fresh) = (Vec::new(), HashMap::new());
+    let mut listed = Vec::new();
+    let mut fresh = HashMap::new();
     while let Some(result) = read.next().await {
         let (object, claim) = result?;
         let Some((unit, number)) = parse_key(&object.key) else { continue };

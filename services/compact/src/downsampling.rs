@@ -65,7 +65,8 @@ impl<'a> Planner<'a> {
             return false;
         }
         let own: BTreeSet<&BlockId> = inputs.iter().flat_map(|block| sources(&block.meta)).collect();
-        let (mut covered, mut is_partial) = (BTreeSet::<&BlockId>::new(), false);
+        let mut covered = BTreeSet::<&BlockId>::new();
+        let mut is_partial = false;
         for other in self.blocks(key, resolution).iter().filter(|other| inputs.iter().any(|block| touch(block, other)))
         {
             let common: Vec<&BlockId> = sources(&other.meta).iter().filter(|id| own.contains(id)).collect();
@@ -121,7 +122,8 @@ impl<'a> Planner<'a> {
     /// Returns the downsampling that is due in a group, the newest data first.
     pub(crate) fn downsamplings(&self, key: &GroupKey) -> Vec<Plan> {
         let Some((resolution, shortest)) = downsampling_step(key.resolution) else { return Vec::new() };
-        let (blocks, finished) = (self.blocks(key, key.resolution), self.compactions(key).finished);
+        let blocks = self.blocks(key, key.resolution);
+        let finished = self.compactions(key).finished;
         // Overlapping blocks can be merged only while they are raw.
         let will_be_merged = |block: &FetchedBlock| {
             let overlaps = |other: &FetchedBlock| {

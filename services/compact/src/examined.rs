@@ -16,7 +16,8 @@ pub(crate) fn is_done(block: &FetchedBlock, id: &str) -> bool {
 
 /// Returns whether a block may contain samples or texts that a request deletes.
 pub(crate) fn may_contain(block: &FetchedBlock, request: &Request) -> bool {
-    let (range, external) = (block.meta.range(), labels(&block.meta));
+    let range = block.meta.range();
+    let external = labels(&block.meta);
     let matches = |matcher: &Matcher| external.get(matcher.name()).is_none_or(|value| matcher.matches(value));
     request
         .deletion

@@ -34,7 +34,8 @@ impl Expiry {
 
 impl Waiting {
     fn new(block: &FetchedBlock, reason: &str, now: i64) -> Self {
-        let (id, labels) = (block.meta.ulid, show(labels(&block.meta)));
+        let id = block.meta.ulid;
+        let labels = show(labels(&block.meta));
         Self {
             text: format!("block {id} of {labels} is past its retention and is kept {reason}"),
             is_overdue: now > range_end(&block.meta, FORTNIGHT).saturating_add(SILENCE),

@@ -76,10 +76,12 @@ impl Publisher {
     }
 
     async fn publish(&self) {
-        let (mut written, mut due) = (None, i64::MIN);
+        let mut written = None;
+        let mut due = i64::MIN;
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            let (mut current, now) = (state(&self.status, &self.bucket), self.bucket.now());
+            let mut current = state(&self.status, &self.bucket);
+            let now = self.bucket.now();
             // These values change with each request.
             current.1.clock_ahead = 0;
             current.1.failure.iter_mut().for_each(|failure| failure.error.clear());
@@ -123,7 +125,8 @@ mod tests {
         let bucket =
             BucketConfig::folder(folder.path()).open(BucketMetrics::register(&mut Default::default())).unwrap();
         let start = |name| Publisher::new(&Reporter::new(Default::default()), name, bucket.clone(), Status::default());
-        let (killed, running) = (start("killed"), start("running"));
+        let killed = start("killed");
+        let running = start("running");
         killed.write().await.unwrap();
         let path = folder.path().join(&killed.key);
         for (hours, is_kept) in [(23, true), (25, false)] {

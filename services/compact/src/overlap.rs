@@ -15,7 +15,8 @@ pub(crate) fn end_of(meta: &BlockMeta) -> i64 {
 
 /// Divides blocks into clusters, so that blocks of different clusters do not overlap. `blocks` must be sorted by start time.
 pub(crate) fn clusters<'a>(blocks: impl Iterator<Item = &'a FetchedBlock>) -> Vec<Vec<&'a FetchedBlock>> {
-    let (mut clusters, mut end) = (Vec::<Vec<&FetchedBlock>>::new(), i64::MIN);
+    let mut clusters = Vec::<Vec<&FetchedBlock>>::new();
+    let mut end = i64::MIN;
     for block in blocks {
         match clusters.last_mut() {
             Some(cluster) if block.meta.min_time < end => cluster.push(block),
@@ -52,7 +53,8 @@ fn has_hint(meta: &BlockMeta, hint: &str) -> bool {
 
 /// Returns whether two blocks come from different servers. A server writes only one regular block for each time.
 pub(crate) fn are_strangers(a: &FetchedBlock, b: &FetchedBlock) -> bool {
-    let (first, second) = (regular(a), regular(b));
+    let first = regular(a);
+    let second = regular(b);
     first.iter().any(|a| second.iter().any(|b| a.0.max(b.0) < a.1.min(b.1))) && !share_sources(&a.meta, &b.meta)
 }
 

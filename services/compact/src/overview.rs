@@ -113,7 +113,8 @@ fn streams(view: &View, label: &str) -> Vec<Stream> {
 
 impl Block {
     fn new(block: &FetchedBlock, replaced_by: Option<BlockId>) -> Self {
-        let (meta, objects) = (&block.meta, &block.objects);
+        let meta = &block.meta;
+        let objects = &block.objects;
         Self {
             id: meta.ulid,
             resolution: meta.resolution(),

@@ -325,7 +325,8 @@ impl Stream<'_> {
             }
             Some((a, b)) => {
                 taken.extend(ids);
-                let (first, second) = (a.meta.ulid, b.meta.ulid);
+                let first = a.meta.ulid;
+                let second = b.meta.ulid;
                 let labels = show(self.labels);
                 let window = |block: &FetchedBlock| block.meta.min_time.div_euclid(FORTNIGHT);
                 let windows: BTreeSet<i64> = cluster.iter().map(|block| window(block)).collect();

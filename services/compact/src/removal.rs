@@ -155,7 +155,9 @@ impl Planner<'_> {
 impl Compactor<BucketStorage, BlockWorker> {
     /// Examines the blocks that may have deleted or expired series, and replaces those that do: one round of removal.
     pub(crate) async fn remove(&self, view: &View, due: &Due<'_>) -> Round {
-        let (planner, mut round, mut taken) = (view.planner(&self.rules), Round::default(), Seats::new());
+        let planner = view.planner(&self.rules);
+        let mut round = Round::default();
+        let mut taken = Seats::new();
         let is_readable =
             |id: &BlockId| !planner.aside.contains(id) || view.exempt.contains(id) && !view.aside.contains_key(id);
         let blocks = view.groups.iter().flat_map(|(key, group)| group.blocks.iter().map(move |block| (key, block)));

@@ -57,7 +57,8 @@ impl BucketCompactor {
     async fn add_savings(&self, view: &View, saved: &mut [(u64, u64)]) -> anyhow::Result<()> {
         let planner = view.planner(&self.rules);
         for block in view.groups.values().flat_map(|group| &group.blocks) {
-            let (rules, stats) = (planner.retention_of(block), &block.meta.stats);
+            let rules = planner.retention_of(block);
+            let stats = &block.meta.stats;
             let expired = match rules[..] {
                 _ if !rules.iter().any(|rule| rule.is_expired && rule.entry.is_some()) => continue,
                 [_] => vec![(stats.num_series, stats.num_chunks.max(1))],
@@ -154,7 +155,8 @@ fn describe(plan: &Plan) -> String {
         millis => format!("{}m", millis / 60_000),
     };
     let ids: Vec<String> = plan.ids().iter().map(BlockId::to_string).collect();
-    let (labels, size) = (show(&plan.labels), bytes(plan.bytes()));
+    let labels = show(&plan.labels);
+    let size = bytes(plan.bytes());
     format!(
         "{what} {labels} {resolution} {}..{}: {} blocks ({size}): {}",
         rfc3339_seconds(start),

@@ -152,8 +152,8 @@ impl Roller<'_> {
         let (good, outdated): (Vec<Rollup>, _) = all.into_iter().partition(|rollup| self.is_good(rollup, &groups));
         let outdated =
             outdated.iter().map(|rollup| rollup.block.meta.ulid).filter(|id| !self.rollups.excluded.contains_key(id));
-        let (mut found, mut missing) =
-            (Rolling { outdated: outdated.collect(), ..Rolling::default() }, BTreeMap::new());
+        let mut found = Rolling { outdated: outdated.collect(), ..Rolling::default() };
+        let mut missing = BTreeMap::new();
         let mut done: BTreeMap<LabelMap, TimeSet> = BTreeMap::new();
         for rollup in &good {
             for stream in rollup.streams.keys() {
@@ -218,8 +218,10 @@ impl Roller<'_> {
         let selected = blocks.iter().filter(|block| !self.blocks.excluded.contains_key(&block.meta.ulid));
         let rounded = |range: TimeRange| slot(range.mint, ALIGNMENT).union(slot(range.maxt, ALIGNMENT));
         let wanted: TimeSet = selected.map(|block| rounded(block.meta.range())).collect();
-        let (now, retention) = (self.blocks.time, &self.rules.retention);
-        let (mut missing, mut due) = (TimeSet::default(), TimeSet::default());
+        let now = self.blocks.time;
+        let retention = &self.rules.retention;
+        let mut missing = TimeSet::default();
+        let mut due = TimeSet::default();
         for slot in wanted.without(done).iter().flat_map(|range| divide(range, ALIGNMENT)) {
             let needed = finest(&overlapping(blocks, with_margin(slot)));
             // With the mark, an operator has accepted that the block is damaged.
@@ -330,7 +332,9 @@ impl Roller<'_> {
     /// Returns the plan that merges the roll-ups of a range, if it has ended and they are alike.
     fn join(&self, range: TimeRange, mut members: Vec<&Rollup>) -> Option<Plan> {
         members.sort_by_key(|rollup| rollup.block.meta.min_time);
-        let (first, last, planner) = (*members.first()?, *members.last()?, self.rollups.planner(self.rules));
+        let first = *members.first()?;
+        let last = *members.last()?;
+        let planner = self.rollups.planner(self.rules);
         let has_ended =
             last.block.meta.range().maxt == range.maxt || self.blocks.time > range.maxt.saturating_add(SILENCE);
         let fits = |rollup: &&Rollup| {
@@ -342,8 +346,8 @@ impl Roller<'_> {
         (members.len() > 1 && has_ended && members.iter().all(fits)).then(|| {
             let mut description = first.description();
             members.iter().for_each(|rollup| description.add(&rollup.description()));
-            let (labels, inputs) =
-                (labels(&first.block.meta).clone(), members.iter().map(|rollup| rollup.block.clone()).collect());
+            let labels = labels(&first.block.meta).clone();
+            let inputs = members.iter().map(|rollup| rollup.block.clone()).collect();
             Plan { kind: Kind::Compact, labels, resolution: 0, inputs, task: Task::Join(Arc::new(description)) }
         })
     }

@@ -268,7 +268,8 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
         let mut seen = BTreeSet::new();
         let (slots, members) = self.members.own_slots();
         self.metrics.members.set(members as i64);
-        let (mut own, mut others) = (Vec::new(), Vec::new());
+        let mut own = Vec::new();
+        let mut others = Vec::new();
         for (key, plan) in plans {
             let units = plan.units();
             if units.iter().any(|unit| seen.contains(unit)) {
@@ -418,7 +419,8 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
     async fn run(&self, plan: &Plan, seats: &mut Seats) -> Outcome {
         let start = Instant::now();
         let job = self.status.begin(plan);
-        let (kind, resolution) = (plan.kind, plan.resolution);
+        let kind = plan.kind;
+        let resolution = plan.resolution;
         self.metrics.started(kind, resolution);
         let desk = Desk {
             storage: &self.storage,
@@ -437,7 +439,9 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
                     plan.inputs.iter().for_each(|_| self.metrics.marked(MarkReason::Replaced));
                 }
                 let labels = crate::group::show(&plan.labels);
-                let (result, inputs, bytes) = (block.meta.ulid, plan.inputs.len(), plan.bytes());
+                let result = block.meta.ulid;
+                let inputs = plan.inputs.len();
+                let bytes = plan.bytes();
                 tracing::info!(%result, labels, resolution, inputs, bytes, seconds, ?kind, "created {}", plan.noun());
             }
             Outcome::Lost => tracing::debug!("another compactor was faster"),

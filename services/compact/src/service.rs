@@ -99,7 +99,8 @@ impl Service {
     pub(crate) async fn list(&self) -> anyhow::Result<Listings> {
         let rollups = self.rollups.view().await?;
         let blocks = self.blocks.view_since(rollups.time).await?;
-        let (rules, source) = (&self.rollups.rules, &self.blocks.worker.bucket);
+        let rules = &self.rollups.rules;
+        let source = &self.blocks.worker.bucket;
         let known = self.requests.lock().clone();
         let open = deletions::read(source, deletions::OPEN, &known).await?;
         if !open.requests.is_empty() && (blocks.fetched.may_be_outdated || rollups.fetched.may_be_outdated) {
@@ -176,8 +177,10 @@ impl Service {
     }
 
     async fn roll_up(&self, view: &View, rolling: &Rolling, requests: &[Request]) -> anyhow::Result<Round> {
-        let (compactor, metrics) = (&self.rollups, &self.blocks.metrics);
-        let (mut round, mut taken) = (Round::default(), Seats::new());
+        let compactor = &self.rollups;
+        let metrics = &self.blocks.metrics;
+        let mut round = Round::default();
+        let mut taken = Seats::new();
         for id in &rolling.outdated {
             mark_deleted(&compactor.storage, *id, &MarkReason::Outdated).await?;
             compactor.has_changed();

@@ -25,7 +25,9 @@ fn seed_count(default: u64) -> u64 {
 
 #[test]
 fn every_sample_is_always_in_exactly_one_block() {
-    let (count, mut steps, mut failures) = (seed_count(20), 0, Vec::new());
+    let count = seed_count(20);
+    let mut steps = 0;
+    let mut failures = Vec::new();
     for seed in FAILED_BEFORE.iter().copied().chain(farview_testkit::seeds(count)) {
         match World::new(seed, Faults::ALL, Without::Nothing).run() {
             Ok(taken) => steps += taken,

@@ -116,7 +116,8 @@ impl Drop for JobGuard {
 
 impl Status {
     pub(crate) fn begin(&self, plan: &Plan) -> JobGuard {
-        let (number, progress) = (self.0.next.fetch_add(1, Ordering::Relaxed), Arc::new(Progress::default()));
+        let number = self.0.next.fetch_add(1, Ordering::Relaxed);
+        let progress = Arc::new(Progress::default());
         let running = Running { job: Job::new(plan), progress: Arc::clone(&progress) };
         self.0.jobs.lock().insert(number, running);
         JobGuard { status: self.clone(), number, progress }

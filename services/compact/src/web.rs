@@ -48,7 +48,8 @@ pub(crate) fn routes<S: Storage, W: Worker>(
     if flags.disable {
         return Ok(Router::new());
     }
-    let (label, refresh) = (flags.label.clone(), flags.viewer_interval.into());
+    let label = flags.label.clone();
+    let refresh = flags.viewer_interval.into();
     serve(&flags.pages, Api { compactor, label, is_writable: !flags.disable_admin, is_compacting: true, refresh })
 }
 
@@ -187,7 +188,8 @@ async fn mark<S: Storage, W: Worker>(
     if compactor.status.view().is_none_or(|view| !view.fetched.blocks.contains_key(&id)) {
         return refuse(StatusCode::NOT_FOUND, "there is no such block");
     }
-    let (version, now) = (1, compactor.storage.now().div_euclid(1_000));
+    let version = 1;
+    let now = compactor.storage.now().div_euclid(1_000);
     let (marker, created) = match action.as_str() {
         "DELETION" => {
             let mark = DeletionMark { id, version, details, deletion_time: now };

@@ -132,7 +132,9 @@ pub(crate) async fn take_over<S: Storage>(storage: &S, view: &View, head: &claim
     let Ok(claim) = &head.claim else { return Ok(()) };
     let reason = format!("{TAKEN_OVER}{}", claim.owner);
     let was_aborted = claim::abort(storage, claim, view.start_of(claim), &reason).await?;
-    let (unit, owner, result) = (&head.unit, &claim.owner, claim.result);
+    let unit = &head.unit;
+    let owner = &claim.owner;
+    let result = claim.result;
     match was_aborted {
         true => tracing::warn!(unit, owner, %result, "taking over from a compactor that has not renewed its claim"),
         false => tracing::info!(unit, owner, %result, "the other compactor had finished its result"),
@@ -292,7 +294,8 @@ impl<S: Storage, W: Worker> Desk<'_, S, W> {
     /// Gives block `id` the marks that exclude `input` from compaction and downsampling.
     async fn copy_marks(&self, input: &FetchedBlock, id: BlockId) -> Result<(), BucketError> {
         for object in [&input.objects.no_compact_mark, &input.objects.no_downsample_mark].into_iter().flatten() {
-            let (old, new) = (input.meta.ulid.to_string(), id.to_string());
+            let old = input.meta.ulid.to_string();
+            let new = id.to_string();
             let mark = String::from_utf8_lossy(&self.storage.get(&object.key).await?).replacen(&old, &new, 1);
             self.storage.put(&object.key.replacen(&old, &new, 1), mark.into()).await?;
         }

@@ -17,7 +17,8 @@ pub(crate) struct BlockWorker {
 
 impl Worker for BlockWorker {
     async fn run(&self, plan: &Plan, id: BlockId, progress: Arc<Progress>) -> Result<Written, Failure> {
-        let (bucket, options) = (&self.bucket, &self.options);
+        let bucket = &self.bucket;
+        let options = &self.options;
         let inputs = plan.inputs.iter().zip(replicas(plan));
         let inputs = inputs.map(|(block, replica)| Input { meta: Arc::clone(&block.meta), replica }).collect();
         let written = match (&plan.task, plan.inputs.first().map(|block| Arc::clone(&block.meta))) {

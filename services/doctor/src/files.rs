@@ -32,8 +32,10 @@ const MAX_DEPTH: usize = 16;
 /// # Errors
 /// If a file cannot be read, or all are empty.
 pub(crate) fn read<S: Services>(paths: &[PathBuf]) -> anyhow::Result<Report> {
-    let (mut files, mut manifests) = (Vec::new(), Manifests::default());
-    let (mut found, mut has_content) = (Vec::new(), false);
+    let mut files = Vec::new();
+    let mut manifests = Manifests::default();
+    let mut found = Vec::new();
+    let mut has_content = false;
     paths
         .iter()
         .try_for_each(|path| find(path, 0, &mut found).with_context(|| format!("cannot read {}", path.display())))?;

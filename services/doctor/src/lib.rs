@@ -152,7 +152,8 @@ impl<S: Services> Tool for Doctor<S> {
 pub fn arguments(words: Vec<OsString>) -> Vec<OsString> {
     let is_value = |word: &OsString| word == "-" || !word.as_encoded_bytes().starts_with(b"-");
     let joined = |flag: &str, value: OsString| [flag.into(), value].into_iter().collect::<OsString>();
-    let (mut words, mut arguments) = (words.into_iter().peekable(), Vec::new());
+    let mut words = words.into_iter().peekable();
+    let mut arguments = Vec::new();
     while let Some(word) = words.next() {
         let follows_flag = arguments.last().is_some_and(|last: &OsString| {
             !is_value(last) && !last.as_encoded_bytes().contains(&b'=') && last != "--verbose"

@@ -43,12 +43,15 @@ pub(crate) fn parse_url(text: &str) -> Result<Url, Error> {
 
 /// Returns the facts of all services, and a finding for each URL that gives none.
 pub(crate) async fn ask(urls: &[String], client: HttpClientConfig) -> anyhow::Result<(Report, Vec<Finding>)> {
-    let (mut all, mut unanswered, default) = (None::<Report>, Vec::new(), [DEFAULT_URL.to_owned()]);
+    let mut all = None::<Report>;
+    let mut unanswered = Vec::new();
+    let default = [DEFAULT_URL.to_owned()];
     // Difference between the clock of the first service and that of this machine, which is no part of the installation.
     let mut first_ahead = 0;
     for text in if urls.is_empty() { &default } else { urls } {
         let mut url = parse_url(text)?;
-        let (settings, asked) = (client.clone().with_user_of(&mut url), now());
+        let settings = client.clone().with_user_of(&mut url);
+        let asked = now();
         match (fetch(&url, settings).await, &mut all) {
             (Ok(report), None) => (first_ahead, all) = (report.sent.saturating_sub(now()), Some(report)),
             (Ok(report), Some(all)) => {
@@ -67,7 +70,8 @@ async fn fetch(base: &Url, settings: HttpClientConfig) -> anyhow::Result<Report>
     let request = client.request(Default::default(), url).timeout(TIMEOUT);
     let request = client.authorize(request).await.map_err(anyhow::Error::msg)?;
     let mut response = request.send().await.map_err(|error| anyhow::anyhow!(with_causes(&error.without_url())))?;
-    let (status, mut body) = (response.status(), Vec::new());
+    let status = response.status();
+    let mut body = Vec::new();
     while let Some(piece) = response.chunk().await.context("the response was interrupted")? {
         anyhow::ensure!(
             body.len() + piece.len() <= MAX_RESPONSE_BYTES,

@@ -45,7 +45,8 @@ struct Setup {
 impl Setup {
     fn read(own: OwnFlags, matches: &ArgMatches) -> Result<Self, Error> {
         let is_set = |flag: &str| !values(matches, flag).concat().is_empty();
-        let (has_prometheus, has_bucket) = (!own.receive || is_set("prometheus.url"), BUCKET.into_iter().any(is_set));
+        let has_prometheus = !own.receive || is_set("prometheus.url");
+        let has_bucket = BUCKET.into_iter().any(is_set);
         let problem = match (has_prometheus, is_set("tsdb.path")) {
             (true, false) if has_bucket => {
                 "--objstore.config needs --tsdb.path, the data directory of Prometheus, to upload its blocks"
@@ -266,7 +267,8 @@ impl FromArgMatches for Config {
             let is_outer =
                 |name: &String| name.starts_with("web.") && name != "web.enable-admin-api" || outer.contains(name);
             let parts = services.iter().enumerate().map(|(at, service)| {
-                let (mut names, own) = (names(service.flags), (service.arguments)(&setup));
+                let mut names = names(service.flags);
+                let own = (service.arguments)(&setup);
                 names.retain(|name| {
                     (at == public || !is_outer(name)) && own.iter().all(|(replaced, _)| replaced != name)
                 });

@@ -444,7 +444,8 @@ fn a_copy_has_all_blocks_or_ends_with_an_error() {
 #[test]
 fn rewritten_blocks_keep_their_sources_and_their_other_resolutions_are_named() {
     let world = World::new();
-    let (raw, coarse) = (&world.upload()[0], "01ARZ3NDEKTSV4RRFFQ69G5FAV");
+    let raw = &world.upload()[0];
+    let coarse = "01ARZ3NDEKTSV4RRFFQ69G5FAV";
     copy(&world.path("bucket").join(raw), &world.path("bucket").join(coarse));
     world.change_meta(coarse, |meta| {
         meta["ulid"] = coarse.into();

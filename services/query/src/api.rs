@@ -112,7 +112,8 @@ impl Api {
 impl Settings {
     /// Returns the default values that the flags set.
     pub(crate) fn new(config: &Config) -> Self {
-        let (query, frontend) = (&config.query, &config.frontend);
+        let query = &config.query;
+        let frontend = &config.frontend;
         let attempts =
             |partial: bool, retries| Attempts { partial_response: query.partial_response && partial, retries };
         let users = frontend.user_header.iter().map(|header| (header.clone(), "user"));

@@ -160,7 +160,8 @@ async fn watch_endpoints(
     let mut changes = endpoints.changes();
     let timeout = tokio::time::sleep(READY_TIMEOUT);
     tokio::pin!(timeout);
-    let (mut has_timed_out, mut is_ready) = (false, false);
+    let mut has_timed_out = false;
+    let mut is_ready = false;
     loop {
         let all = endpoints.all();
         let in_use = all.iter().filter(|endpoint| endpoint.live.is_some()).count();

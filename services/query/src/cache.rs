@@ -92,7 +92,8 @@ impl Cache {
     /// If their configuration is invalid.
     pub(crate) fn new(config: &Config, process: &Process, engine: Arc<QueryEngine>) -> anyhow::Result<Self> {
         let options = EngineOptions { workers: 0, ..engine.engine.options().clone() };
-        let (fanout, build) = (&engine.fanout, process.build);
+        let fanout = &engine.fanout;
+        let build = process.build;
         let selector = config.endpoint.selector.read()?;
         let settings = hash((
             (build.version, build.revision, farview_model::ENGINE_VERSION),

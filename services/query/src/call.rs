@@ -148,7 +148,8 @@ impl<'a> Call<'a> {
     /// # Errors
     /// Returns the error unless [`Call::send`] can try another replica.
     pub(crate) fn fail(&self, endpoint: &Endpoint, error: StoreError) -> Result<(), StoreError> {
-        let (address, tried) = (&endpoint.address, self.tried);
+        let address = &endpoint.address;
+        let tried = self.tried;
         if tried < self.replicas.len() && self.kind.tries_replica_after(&error) {
             tracing::debug!(endpoint = address, %error, "endpoint failed, trying its replica");
             self.run.stats(address).update(|stats| stats.error = Some(error.to_string()));
@@ -169,7 +170,8 @@ impl<'a> Call<'a> {
         F: Future<Output = Result<T, StoreError>>,
     {
         let live = endpoint.live.as_ref().ok_or_else(|| StoreError::new(ErrorKind::Unavailable, endpoint.problem()))?;
-        let (calls, remaining) = (self.calls, self.run.remaining());
+        let calls = self.calls;
+        let remaining = self.run.remaining();
         let stats = (!matches!(self.kind, Kind::Optional(..))).then(|| self.run.stats(&endpoint.address));
         let attempt = Attempt { endpoint, started: Instant::now(), stats, _busy: endpoint.peer.load().enter() };
         let channel = calls.metrics.measure(live.channel.clone(), &endpoint.address);

@@ -192,7 +192,8 @@ impl Endpoints {
     /// # Errors
     /// If a flag or a file is invalid.
     pub(crate) fn start(config: &Config, process: &Process, calls: GrpcMetrics) -> anyhow::Result<Self> {
-        let (flags, replica_labels) = (&config.endpoint, &config.query.replica_labels);
+        let flags = &config.endpoint;
+        let replica_labels = &config.query.replica_labels;
         let hickory = HickoryConfig { name_servers: flags.dns_servers.clone(), ..HickoryConfig::default() };
         let resolver = Arc::new(HickoryLookup::new(hickory).context("DNS")?);
         let lookup: Arc<dyn Lookup> = resolver.clone();
@@ -214,7 +215,8 @@ impl Endpoints {
         let configured = ConfiguredEndpoints::start(flags, &process.neighbours, discovery, tls)?;
         let clients = Arc::clone(&configured);
         let dialer = Arc::new(Dialer::by_address(channel, Box::new(move |address| clients.client(address)), hosts));
-        let (probe_interval, identity_timeout) = (flags.probe_interval.into(), flags.info_timeout.into());
+        let probe_interval = flags.probe_interval.into();
+        let identity_timeout = flags.info_timeout.into();
         let peer_config = PeerConfig { probe_interval, identity_timeout, ..PeerConfig::default() };
         let comparing = calls.clone();
         let list_after = Arc::new(AtomicI64::new(0));
@@ -247,7 +249,8 @@ impl Endpoints {
         };
         this.keep_ledger(list_after);
         if !replica_labels.is_empty() && !Duration::from(flags.expect_for).is_zero() {
-            let (set, changes) = (this.peers.watch(), this.changes());
+            let set = this.peers.watch();
+            let changes = this.changes();
             tokio::spawn(unique_series.follow(set, changes, replica_labels.to_vec(), comparing));
         }
         Ok(this)
@@ -255,8 +258,10 @@ impl Endpoints {
 
     /// Updates the ledger whenever an endpoint changes.
     fn keep_ledger(&self, list_after: Arc<AtomicI64>) {
-        let (mut changes, set) = (self.changes(), self.peers.watch());
-        let (ledger, configured) = (Arc::clone(&self.ledger), Arc::clone(&self.configured));
+        let mut changes = self.changes();
+        let set = self.peers.watch();
+        let ledger = Arc::clone(&self.ledger);
+        let configured = Arc::clone(&self.configured);
         let unique_series = Arc::clone(&self.unique_series);
         tokio::spawn(async move {
             loop {
@@ -404,7 +409,8 @@ impl Endpoints {
         // If another endpoint announces the same labels, the ledger reports nothing as missing. That is no proof: it
         // may be a store with other blocks.
         let missing = self.ledger.read().missing(queried, criteria, farview_host::now());
-        let (mut replaceable, mut others) = (HashSet::new(), HashSet::new());
+        let mut replaceable = HashSet::new();
+        let mut others = HashSet::new();
         for missing in missing.into_iter().filter(|missing| !missing.unknown && self.selector.keeps(&missing.labels)) {
             let is_unique = || self.unique_series.may_match(&missing.address, criteria.matchers);
             let addresses = if missing.replica_answers && !is_unique() { &mut replaceable } else { &mut others };
@@ -498,7 +504,8 @@ impl Endpoints {
         let lost_label = unserved::lost_label(&all, criteria);
         let mut skipped = Vec::new();
         let mut servers = HashSet::new();
-        let (mut chosen, mut spares) = (Vec::new(), Vec::new());
+        let mut chosen = Vec::new();
+        let mut spares = Vec::new();
         for mut endpoint in all {
             let Some(live) = &endpoint.live else { continue };
             if live.identity.has_handed_over() {

@@ -158,7 +158,8 @@ impl QueryEngine {
     /// # Errors
     /// If a flag is invalid, or the workers or the file with the running queries cannot be created.
     pub(crate) fn new(config: &Config, fanout: Arc<Fanout>, metrics: Metrics) -> anyhow::Result<Self> {
-        let (query, limits) = (&config.query, &config.limits);
+        let query = &config.query;
+        let limits = &config.limits;
         let engine = Engine::new(engine_options(config)?).context("cannot start the engine's workers")?;
         let is_distributed = query.mode == Mode::Distributed;
         let partition_labels = if is_distributed { query.partition_labels.clone() } else { Vec::new() };
@@ -266,7 +267,8 @@ impl QueryEngine {
     /// # Cancellation
     /// Dropping the future cancels the evaluation and all calls to endpoints.
     pub(crate) async fn evaluate(&self, run: &Arc<QueryRun>, query: Query) -> Result<ReservedAnswer, QueryError> {
-        let (began, asked) = (Instant::now(), query.clone());
+        let began = Instant::now();
+        let asked = query.clone();
         let listed = self.running.enter(run, &query);
         let evaluated = tokio::select! {
             biased;
@@ -282,7 +284,8 @@ impl QueryEngine {
             let endpoint_stats = run.endpoint_stats();
             let bytes: u64 = endpoint_stats.values().map(|stats| stats.bytes).sum();
             let samples: u64 = endpoint_stats.values().map(|stats| stats.samples).sum();
-            let (tenant, error) = (&run.tenant.id, evaluated.as_ref().err().map(ToString::to_string));
+            let tenant = &run.tenant.id;
+            let error = evaluated.as_ref().err().map(ToString::to_string);
             let endpoints = endpoint_stats.len();
             tracing::info!(query = text, ?when, ?took, asker, tenant, endpoints, bytes, samples, error, "slow query");
         }

@@ -248,7 +248,8 @@ impl Ledger {
     }
 
     fn configure(&mut self, names: &[Name], now: SystemTime) {
-        let (known_names, known_addresses) = (std::mem::take(&mut self.names), std::mem::take(&mut self.listed));
+        let known_names = std::mem::take(&mut self.names);
+        let known_addresses = std::mem::take(&mut self.listed);
         for name in names {
             let known = known_names.get(&name.name);
             let has_answered = known.is_some_and(|known| known.has_answered);

@@ -170,7 +170,8 @@ impl Leaves {
     ) -> Division {
         let segment =
             |Stretch { steps, assignment }| Segment { leaves: assignment.map(|one| start(&steps, &one)), steps };
-        let (max_series, margin) = (self.settings.max_series, Grid::margin(self.settings.resolutions.max));
+        let max_series = self.settings.max_series;
+        let margin = Grid::margin(self.settings.resolutions.max);
         Division {
             segments: stretches.into_iter().map(segment).collect(),
             max_series,
@@ -184,7 +185,8 @@ impl Leaves {
         let (stretches, endpoints) =
             planned.unwrap_or_else(|reason| (plan::from_series(divisible, reason), ByAddress::new()));
         let selects = divisible.aggregation.selects.iter().map(|select| (&select.matchers[..], select.range));
-        let (worth, margin) = (self.fanout.sizes.stores_for(selects), Grid::margin(self.settings.resolutions.max));
+        let worth = self.fanout.sizes.stores_for(selects);
+        let margin = Grid::margin(self.settings.resolutions.max);
         let members = |owner: &str| endpoints.get(owner).map(|owner| self.members(owner)).unwrap_or_default();
         let addresses = |owner: &str| members(owner).into_iter().map(|member| member.address).collect();
         (spread::spread(stretches, divisible, worth, margin, addresses), endpoints)
@@ -201,8 +203,11 @@ impl Leaves {
 
     /// Returns the helper of a part, and the identities of the blocks that it needs.
     fn helper(&self, part: &Partition, endpoints: &ByAddress) -> Option<(Endpoint, Vec<u64>)> {
-        let (address, slots, owner) = (part.helper.as_ref()?, part.slots?, endpoints.get(part.leaves.first()?)?);
-        let (helper, owned) = (self.members(owner).into_iter().find(|one| one.address == *address)?, shards(owner)?);
+        let address = part.helper.as_ref()?;
+        let slots = part.slots?;
+        let owner = endpoints.get(part.leaves.first()?)?;
+        let helper = self.members(owner).into_iter().find(|one| one.address == *address)?;
+        let owned = shards(owner)?;
         // The owner may have blocks that its announcement lacks.
         let answer = self.run.timeline.as_ref().and_then(|timeline| timeline.answer(&owner.address));
         if answer.is_some_and(|answer| owner.info.as_ref().is_none_or(|info| info.data_version != answer.data_version))
@@ -303,8 +308,9 @@ impl Leaves {
 
     /// Asks the endpoints at which times they have series for some selectors.
     fn timeline(&self, request: FingerprintsRequest, endpoints: &ByAddress) -> Result<Timeline, &'static str> {
-        let (fanout, run, endpoints) =
-            (Arc::clone(&self.fanout), Arc::clone(&self.run), endpoints.values().cloned().collect());
+        let fanout = Arc::clone(&self.fanout);
+        let run = Arc::clone(&self.run);
+        let endpoints = endpoints.values().cloned().collect();
         let task = tokio::spawn(async move { fanout.timeline_of(&run, endpoints, request).await });
         self.run.wait_for_endpoints(|| farview_host::wait(task)).map_err(|_| "the timelines are unknown")
     }

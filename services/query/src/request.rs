@@ -206,8 +206,10 @@ impl QueryRun {
 
     /// Like [`QueryRun::fork`], with another timeline.
     pub(crate) fn fork_with(&self, timeline: Option<Arc<Timeline>>) -> Arc<Self> {
-        let (replica_labels, store_matchers) = (self.replica_labels.clone(), self.store_matchers.clone());
-        let (tenant, budget) = (self.tenant.clone(), Arc::clone(&self.budget));
+        let replica_labels = self.replica_labels.clone();
+        let store_matchers = self.store_matchers.clone();
+        let tenant = self.tenant.clone();
+        let budget = Arc::clone(&self.budget);
         let mut fork = Self::new(self.partial_response, replica_labels, store_matchers, tenant, self.timeout, budget);
         if let Some(fork) = Arc::get_mut(&mut fork) {
             (fork.deadline, fork.timeline, fork.is_outermost) = (self.deadline, timeline, self.is_outermost);
@@ -445,7 +447,8 @@ mod tests {
     #[test]
     fn gaps_affect_the_points_whose_windows_overlap_them() {
         let gap = |range, selected| Gap { endpoint: "x".to_owned(), range, selected };
-        let (range, points) = (TimeRange::new, TimeRange::new(1_000, 2_000));
+        let range = TimeRange::new;
+        let points = TimeRange::new(1_000, 2_000);
         // `x[5m] offset 1h`, with all times in minutes.
         let selected = range(1_000 - 5 - 60, 2_000 - 60);
         assert_eq!(gap(range(1_100, 1_200), selected).affected_points(points), range(1_160, 1_265));

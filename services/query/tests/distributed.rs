@@ -64,9 +64,11 @@ async fn assert_same(a: &Query, b: &Query, promql: &str) -> serde_json::Value {
         format!("/api/v1/query?time=1050.123&completeness=true&query={}", encoded(promql)),
         format!("/api/v1/query_range?start=1010.5&end=1090&step=20&query={}", encoded(promql)),
     ] {
-        let (a, b) = (a.get(&path).await, b.get(&path).await);
+        let a = a.get(&path).await;
+        let b = b.get(&path).await;
         assert_eq!((a.status, a.is_complete()), (b.status, b.is_complete()), "{promql}: {a:?} {b:?}");
-        let (a, b) = (a.json(), b.json());
+        let a = a.json();
+        let b = b.json();
         for field in ["warnings", "infos", "error"] {
             assert_eq!(a[field], b[field], "{promql}");
         }
@@ -96,9 +98,10 @@ async fn distributed_aggregations_equal_local_ones() {
         store_of_replica("a", "1", 1.0).await,
         store_of_replica("b", "0", 3.0).await,
     ];
-    let (a, b) = (query_over_stores(&[&stores[0], &stores[1]]).await, query_over_stores(&[&stores[2]]).await);
-    let (local, distributed) =
-        (query_over_queries(&[&a, &b], &[]).await, query_over_queries(&[&a, &b], &[DISTRIBUTED]).await);
+    let a = query_over_stores(&[&stores[0], &stores[1]]).await;
+    let b = query_over_stores(&[&stores[2]]).await;
+    let local = query_over_queries(&[&a, &b], &[]).await;
+    let distributed = query_over_queries(&[&a, &b], &[DISTRIBUTED]).await;
 
     let remote = format!("[remote] {}", a.grpc);
     for (promql, is_remote) in [
@@ -154,11 +157,10 @@ async fn distributed_aggregations_equal_local_ones() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unmatched_duplicates_are_an_error_only_without_pushdown() {
     let stores = [store_of_replica("a", "0", 1.0).await, store_of_replica("b", "0", 3.0).await];
-    let (a, b) = (query_over_stores(&[&stores[0]]).await, query_over_stores(&[&stores[1]]).await);
-    let (local, distributed) = (
-        query_over_queries(&[&a, &b], &["--query.leaves=false"]).await,
-        query_over_queries(&[&a, &b], &[DISTRIBUTED]).await,
-    );
+    let a = query_over_stores(&[&stores[0]]).await;
+    let b = query_over_stores(&[&stores[1]]).await;
+    let local = query_over_queries(&[&a, &b], &["--query.leaves=false"]).await;
+    let distributed = query_over_queries(&[&a, &b], &[DISTRIBUTED]).await;
     // The left side has no series in cluster a, and the right side has none in cluster b.
     let promql = "sum((requests > 40) * on (cluster) group_left () requests{cluster=\"a\"})";
     let answer = local.instant(promql, "").await;
@@ -173,9 +175,10 @@ async fn overlapping_data_are_aggregated_locally() {
         store_of_replica("a", "1", 1.0).await,
         store_of_replica("b", "0", 3.0).await,
     ];
-    let (a, b) = (query_over_stores(&[&stores[0], &stores[2]]).await, query_over_stores(&[&stores[1]]).await);
-    let (local, distributed) =
-        (query_over_queries(&[&a, &b], &[]).await, query_over_queries(&[&a, &b], &[DISTRIBUTED]).await);
+    let a = query_over_stores(&[&stores[0], &stores[2]]).await;
+    let b = query_over_stores(&[&stores[1]]).await;
+    let local = query_over_queries(&[&a, &b], &[]).await;
+    let distributed = query_over_queries(&[&a, &b], &[DISTRIBUTED]).await;
     let promql = "sum(requests)";
     assert!(!explained(&distributed, promql).await.contains("[remote]"));
     let answer = assert_same(&local, &distributed, promql).await;
@@ -184,17 +187,20 @@ async fn overlapping_data_are_aggregated_locally() {
     assert_eq!(rounded(&answer["data"]["result"][0]["value"]), rounded(&once["data"]["result"][0]["value"]));
 
     // With `--query.partition-label`, other labels with different values prove nothing.
-    let (a, b) = (query_over_stores(&[&stores[0], &stores[1]]).await, query_over_stores(&[&stores[2]]).await);
+    let a = query_over_stores(&[&stores[0], &stores[1]]).await;
+    let b = query_over_stores(&[&stores[2]]).await;
     let by_region = query_over_queries(&[&a, &b], &[DISTRIBUTED, "--query.partition-label=region"]).await;
     assert!(!explained(&by_region, promql).await.contains("[remote]"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_data_cause_the_same_warnings_in_both_modes() {
-    let (a0, b0) = (store_of_replica("a", "0", 1.0).await, store_of_replica("b", "0", 3.0).await);
-    let (a, b) = (query_over_stores(&[&a0]).await, query_over_stores(&[&b0]).await);
-    let (local, distributed) =
-        (query_over_queries(&[&a, &b], &[]).await, query_over_queries(&[&a, &b], &[DISTRIBUTED]).await);
+    let a0 = store_of_replica("a", "0", 1.0).await;
+    let b0 = store_of_replica("b", "0", 3.0).await;
+    let a = query_over_stores(&[&a0]).await;
+    let b = query_over_stores(&[&b0]).await;
+    let local = query_over_queries(&[&a, &b], &[]).await;
+    let distributed = query_over_queries(&[&a, &b], &[DISTRIBUTED]).await;
     let promql = "sum by (cluster) (requests)";
     assert_eq!(assert_same(&local, &distributed, promql).await["data"]["result"].as_array().unwrap().len(), 2);
     drop(b0);

@@ -32,12 +32,14 @@ async fn clusters(query: &Query) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn another_member_of_a_group_answers_if_one_stops() {
-    let (one, two) = (store_of("west").await, store_of("west").await);
+    let one = store_of("west").await;
+    let two = store_of("west").await;
     let dns = DnsServer::start().await.unwrap();
     dns.set_a("one.test", ["127.0.0.1".parse().unwrap()]);
     dns.set_a("two.test", ["127.0.0.1".parse().unwrap()]);
     dns.set_srv(GROUP, [("one.test", one.address.port()), ("two.test", two.address.port())]);
-    let (server, group) = (format!("--farview.dns-server={}", dns.addr()), format!("dnssrv+{GROUP}"));
+    let server = format!("--farview.dns-server={}", dns.addr());
+    let group = format!("dnssrv+{GROUP}");
     let query = query(&[], &[&server, &format!("--endpoint-group-strict={group}")]).await;
     eventually("both members are available", async || available_endpoints(&query).await == 2).await;
     let queries = Cell::new(0);
@@ -134,7 +136,8 @@ async fn a_store_replaces_a_failing_one_only_if_it_has_the_same_blocks() {
 async fn answers_say_that_a_store_is_still_loading_its_blocks() {
     let labels = [("__name__", "up"), ("cluster", "west")];
     let frames = vec![Frame::Series(vec![series(&labels, 1.0)])];
-    let (loading, sidecar) = (store(sharded(Slots::NONE), answers(frames)).await, store_of("east").await);
+    let loading = store(sharded(Slots::NONE), answers(frames)).await;
+    let sidecar = store_of("east").await;
     let flag = "--farview.probe-interval=200ms";
     let lower = query(&[&loading, &sidecar], &[flag]).await;
     let upper = query(&[], &[flag, &format!("--endpoint={}", lower.grpc)]).await;
@@ -159,7 +162,8 @@ async fn answers_say_that_a_store_is_still_loading_its_blocks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_endpoint_file_can_enable_compression_for_some_endpoints() {
-    let (one, two) = (store_of("one").await, store_of("two").await);
+    let one = store_of("one").await;
+    let two = store_of("two").await;
     let lower = query(&[&one], &[]).await;
     // The fake store does not support Snappy.
     let upper = async |own: &str| {
@@ -199,7 +203,8 @@ async fn a_warning_names_the_new_address_of_a_moved_endpoint() {
     let dns = DnsServer::start().await.unwrap();
     dns.set_a("one.test", ["127.0.0.1".parse().unwrap()]);
     dns.set_srv(GROUP, [("one.test", one.address.port())]);
-    let (server, endpoint) = (format!("--farview.dns-server={}", dns.addr()), format!("--endpoint=dnssrv+{GROUP}"));
+    let server = format!("--farview.dns-server={}", dns.addr());
+    let endpoint = format!("--endpoint=dnssrv+{GROUP}");
     let query = query(&[], &[&server, &endpoint, "--store.sd-dns-interval=200ms"]).await;
     eventually("the endpoint is available", async || clusters(&query).await == ["west"]).await;
     dns.set_srv(GROUP, [("one.test", unused_address.port())]);
@@ -215,7 +220,8 @@ async fn a_warning_names_the_new_address_of_a_moved_endpoint() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_endpoint_file_is_reloaded_unless_it_is_invalid() {
-    let (one, two) = (store_of("one").await, store_of("two").await);
+    let one = store_of("one").await;
+    let two = store_of("two").await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("endpoints.yaml");
     let list = |stores: &[&RunningStore]| {
@@ -247,7 +253,8 @@ async fn the_endpoint_file_is_reloaded_unless_it_is_invalid() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_endpoint_file_sets_tls_for_each_endpoint() {
-    let (one, two) = (store_of("one").await, store_of("two").await);
+    let one = store_of("one").await;
+    let two = store_of("two").await;
     let file = format!(
         "default_client_config: {{tls_config: {{enabled: true, insecure_skip_verify: true}}}}\n\
          endpoints:\n- address: \"{}\"\n- {{address: \"{}\", client_config: {{tls_config: {{enabled: false}}}}}}\n",
@@ -264,7 +271,8 @@ async fn the_endpoint_file_sets_tls_for_each_endpoint() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn target_files_are_reloaded() {
-    let (one, two) = (store_of("one").await, store_of("two").await);
+    let one = store_of("one").await;
+    let two = store_of("two").await;
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, store: &RunningStore| {
         std::fs::write(folder.path().join(name), format!("[{{\"targets\": [\"{}\"]}}]", store.address)).unwrap();

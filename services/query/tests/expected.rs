@@ -54,7 +54,9 @@ async fn declare_gone(query: &Query, address: impl std::fmt::Display, header: &s
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_name_without_addresses_is_reported_from_the_first_request() {
-    let (dns, east, west) = (DnsServer::start().await.unwrap(), sidecar("east", "a").await, sidecar("west", "a").await);
+    let dns = DnsServer::start().await.unwrap();
+    let east = sidecar("east", "a").await;
+    let west = sidecar("west", "a").await;
     let query = start(&dns, &[&format!("--endpoint={}", east.address)]).await;
     assert!(query.instant("up", "").await.warnings().contains(MEMBERS));
     assert_eq!(query.instant("up", STRICT).await.status, 503);
@@ -72,7 +74,9 @@ async fn a_name_without_addresses_is_reported_from_the_first_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn siblings_learn_of_a_lost_member_and_that_it_is_gone_for_good() {
-    let (dns, east, west) = (DnsServer::start().await.unwrap(), sidecar("east", "a").await, sidecar("west", "a").await);
+    let dns = DnsServer::start().await.unwrap();
+    let east = sidecar("east", "a").await;
+    let west = sidecar("west", "a").await;
     publish(&dns, &[&east, &west]);
     let siblings = format!("--farview.query-service=dnssrv+{QUERIES}");
     let first = ready(start(&dns, &[&siblings]).await).await;
@@ -108,7 +112,9 @@ async fn a_tenant_cannot_declare_endpoints_gone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn strict_requests_succeed_while_a_new_pod_replays_its_log() {
     let dns = DnsServer::start().await.unwrap();
-    let (old, new, other) = (sidecar("east", "a").await, sidecar("east", "a").await, sidecar("east", "b").await);
+    let old = sidecar("east", "a").await;
+    let new = sidecar("east", "a").await;
+    let other = sidecar("east", "b").await;
     new.fake.fails_probes.store(true, Ordering::SeqCst);
     publish(&dns, &[&old, &other]);
     let lower = ready(start(&dns, &[]).await).await;
@@ -140,7 +146,8 @@ async fn a_query_service_may_fail_during_a_request_if_its_sibling_answers() {
     let fails = || streams(|| futures::stream::iter([Err(StoreError::new(ErrorKind::Unavailable, "killed"))]).boxed());
     let works = || answers(vec![up("east")]);
     for (cluster, script, status) in [("east", works(), 200), ("west", works(), 503), ("east", fails(), 503)] {
-        let (failing, other) = (store(lower("east"), fails()).await, store(lower(cluster), script).await);
+        let failing = store(lower("east"), fails()).await;
+        let other = store(lower(cluster), script).await;
         let dns = DnsServer::start().await.unwrap();
         publish(&dns, &[&failing, &other]);
         let answer = ready(start(&dns, &[]).await).await.instant("up", STRICT).await;
@@ -162,7 +169,9 @@ async fn a_prometheus_that_has_not_scraped_is_only_an_info_if_it_has_a_replica()
 #[tokio::test(flavor = "multi_thread")]
 async fn siblings_expect_the_data_of_a_tenant_without_learning_its_name() {
     let of_tenant = async |name| store(info(&[("tenant_id", name)]), answers(Vec::new())).await;
-    let (dns, paris, rome) = (DnsServer::start().await.unwrap(), of_tenant("paris").await, of_tenant("rome").await);
+    let dns = DnsServer::start().await.unwrap();
+    let paris = of_tenant("paris").await;
+    let rome = of_tenant("rome").await;
     let status = async |query: &Query, tenant: &str| {
         let request = format!("GET /api/v1/query?query=up{STRICT} HTTP/1.0\r\nTHANOS-TENANT: {tenant}\r\n\r\n");
         query.send(&request).await.status

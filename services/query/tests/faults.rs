@@ -40,8 +40,8 @@ async fn assert_reported(faulty: RunningStore, flags: &[&str], expected: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_complete_answer_has_no_warnings() {
-    let (one, two) =
-        (healthy_store().await, store(info(WEST), answers(vec![Frame::Series(vec![west_series("a")])])).await);
+    let one = healthy_store().await;
+    let two = store(info(WEST), answers(vec![Frame::Series(vec![west_series("a")])])).await;
     let query = query(&[&one, &two], &[]).await;
     let answer = query.instant("sum(up)", "&completeness=true").await;
     let json = answer.json();
@@ -218,8 +218,8 @@ async fn an_endless_answer_that_must_be_sorted_reaches_the_memory_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_endpoint_is_reported_by_all_matching_queries() {
-    let (healthy, faulty) =
-        (healthy_store().await, store(info(WEST), answers(vec![Frame::Series(vec![west_series("a")])])).await);
+    let healthy = healthy_store().await;
+    let faulty = store(info(WEST), answers(vec![Frame::Series(vec![west_series("a")])])).await;
     let query = query(&[&healthy, &faulty], &["--farview.probe-interval=200ms"]).await;
     assert!(query.instant("up", "").await.is_complete());
     let address = faulty.address.to_string();
@@ -265,7 +265,8 @@ async fn one_replica_may_fail_during_its_answer_but_not_both() {
         let without_stripping = StoreInfo { supports_without_replica_labels: false, ..info(&labels).store.unwrap() };
         store(farview_storeapi::EndpointInfo { store: Some(without_stripping), ..info(&labels) }, streams(frames))
     };
-    let (a, b) = (east("a", true).await, east("b", false).await);
+    let a = east("a", true).await;
+    let b = east("b", false).await;
     let flags = ["--query.replica-label=replica"];
     let pair = query(&[&a, &b], &flags).await;
     for more in ["", "&partial_response=false"] {
@@ -294,7 +295,8 @@ async fn a_client_that_disconnects_cancels_the_calls_to_stores() {
     let query = query(&[&faulty], &NO_TIMEOUTS).await;
     let open = &faulty.fake.open;
     for path in ["/api/v1/query?query=up&time=1050", "/api/v1/series?match[]=up"] {
-        let (http, path) = (query.http, path.to_owned());
+        let http = query.http;
+        let path = path.to_owned();
         let client = tokio::spawn(async move {
             use tokio::io::{AsyncReadExt, AsyncWriteExt};
             let mut stream = tokio::net::TcpStream::connect(http).await.unwrap();
@@ -373,14 +375,12 @@ async fn an_answer_without_endpoints_has_a_warning() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_data_of_a_lower_query_are_reported() {
-    let (healthy, faulty) = (
-        healthy_store().await,
-        store(
-            info(WEST),
-            streams(|| stream::iter([Err(StoreError::new(ErrorKind::Unavailable, "Prometheus is down"))]).boxed()),
-        )
-        .await,
-    );
+    let healthy = healthy_store().await;
+    let faulty = store(
+        info(WEST),
+        streams(|| stream::iter([Err(StoreError::new(ErrorKind::Unavailable, "Prometheus is down"))]).boxed()),
+    )
+    .await;
     let lower = query(&[&healthy, &faulty], &[]).await;
     let upper = query(&[], &[&format!("--endpoint={}", lower.grpc)]).await;
     eventually("the lower query service is available", async || {
@@ -430,7 +430,8 @@ async fn a_request_for_labels_goes_to_a_second_store_if_the_first_is_frozen() {
     stores[0].fake.is_frozen.store(true, Ordering::SeqCst);
     let asked = || stores[0].fake.label_ranges.lock().len();
     eventually("the frozen store is asked first", async || {
-        let (before, answer) = (asked(), query.get("/api/v1/label/job/values").await);
+        let before = asked();
+        let answer = query.get("/api/v1/label/job/values").await;
         assert!(answer.is_complete() && answer.json()["data"][0] == "of job", "{answer:?}");
         asked() > before
     })
@@ -439,7 +440,8 @@ async fn a_request_for_labels_goes_to_a_second_store_if_the_first_is_frozen() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn notifications_name_missing_data_without_querying_the_sources() {
-    let (healthy, west) = (healthy_store().await, store(info(WEST), answers(Vec::new())).await);
+    let healthy = healthy_store().await;
+    let west = store(info(WEST), answers(Vec::new())).await;
     let lower = query(&[&healthy, &west], &["--farview.probe-interval=100ms"]).await;
     let upper = query(&[], &[&format!("--endpoint={}", lower.grpc), "--farview.probe-interval=100ms"]).await;
     let missing = async |query: &stage::Query| {

@@ -29,7 +29,8 @@ async fn unread_answers_count_as_memory_until_the_connection_is_closed() {
         let read = stream.read(&mut head).await.unwrap();
         (stream, String::from_utf8_lossy(&head[..read]).into_owned())
     };
-    let (query, mut readers) = (start("--http.write-timeout=1h").await, Vec::new());
+    let query = start("--http.write-timeout=1h").await;
+    let mut readers = Vec::new();
     let refused = loop {
         let (stream, head) = ask(&query).await;
         if !head.starts_with("HTTP/1.1 200 ") {
@@ -106,7 +107,8 @@ async fn a_matcher_can_list_all_pods_of_a_dashboard() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_replica_delays_answers_briefly_and_is_reported() {
     // The frozen replicas never time out, so the answers of the working ones must end the wait for all of them.
-    let (mut frozen, mut working) = (Vec::new(), Vec::new());
+    let mut frozen = Vec::new();
+    let mut working = Vec::new();
     for cluster in ["a", "b", "c", "d"] {
         let up = series(&[("__name__", "up"), ("cluster", cluster), ("replica", "b")], 1.0);
         let info = |replica| info(&[("cluster", cluster), ("replica", replica)]);
@@ -136,7 +138,8 @@ async fn a_replica_behind_a_slow_line_is_given_up_only_if_the_line_stands_still(
         store(info(&[("cluster", "a"), ("replica", replica)]), answers(frames)).await
     };
     // The answer of the first replica takes 10 s. Meanwhile, a probe times out and causes a second connection.
-    let (mut far, near) = (start("a", 3_500).await, start("b", 1).await);
+    let mut far = start("a", 3_500).await;
+    let near = start("b", 1).await;
     let wire = Wire::to(far.address.to_string()).await.unwrap();
     far.address = wire.address;
     let query = query(&[&far, &near], &["--query.replica-label=replica"]).await;

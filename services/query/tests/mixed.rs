@@ -42,7 +42,8 @@ async fn query_as(query: &Query, agent: &str) -> Result<(usize, Vec<String>), St
         ..SelectRequest::new(TimeRange::new(1_000_000, 1_100_000), vec![Matcher::equal("__name__", "up")])
     };
     let mut frames = client.series(request.to_proto()).await?.into_inner();
-    let (mut series, mut warnings) = (0, Vec::new());
+    let mut series = 0;
+    let mut warnings = Vec::new();
     while let Some(frame) = frames.message().await? {
         match frame.result {
             Some(Part::Series(_)) => series += 1,
@@ -56,7 +57,8 @@ async fn query_as(query: &Query, agent: &str) -> Result<(usize, Vec<String>), St
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thanos_query_above_succeeds_while_a_replica_is_down() {
-    let (a, b) = (replica("a").await, replica("b").await);
+    let a = replica("a").await;
+    let b = replica("b").await;
     let query = query(&[&a, &b], &["--query.replica-label=replica"]).await;
     drop(a);
     eventually("the stopped replica is detected", async || {
@@ -75,14 +77,16 @@ async fn a_thanos_query_above_succeeds_while_a_replica_is_down() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_with_unique_series_is_reported_as_missing() {
-    let (a, b) = (replica_with_targets("a", &["both", "only_a"]).await, replica_with_targets("b", &["both"]).await);
+    let a = replica_with_targets("a", &["both", "only_a"]).await;
+    let b = replica_with_targets("b", &["both"]).await;
     a.fake.metrics.lock().push("only_a".to_owned());
     let query = query(&[&a, &b], &["--query.replica-label=replica"]).await;
     // The first request for label values starts the comparison. The second one asks for the metrics of the unique
     // target, and is sent after the result is stored.
     eventually("the replicas have been compared", async || a.fake.label_ranges.lock().len() >= 2).await;
     let strict = async |promql| query.instant(promql, "&partial_response=false").await;
-    let (metric, target) = (r#"only_a{instance="both"}"#, r#"up{instance="only_a"}"#);
+    let metric = r#"only_a{instance="both"}"#;
+    let target = r#"up{instance="only_a"}"#;
     assert_eq!((strict(metric).await.status, strict(target).await.status), (200, 200));
     drop(a);
     for promql in [metric, target] {
@@ -245,7 +249,8 @@ async fn query_over(addresses: &[SocketAddr], flags: &[&str]) -> Query {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exemplars_are_selected_by_external_labels() {
-    let ((east, at_east), (west, at_west)) = (sidecar(&[("cluster", "e")]).await, sidecar(&[("cluster", "w")]).await);
+    let (east, at_east) = sidecar(&[("cluster", "e")]).await;
+    let (west, at_west) = sidecar(&[("cluster", "w")]).await;
     let query = query_over(&[at_east, at_west], &[]).await;
     let upper = query_over(&[query.grpc], &[]).await;
     for (promql, clusters, to_east) in [

@@ -77,7 +77,8 @@ async fn gaps_of_a_sidecar_below_exclude_the_times_that_stores_have() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sidecar_that_fails_during_a_request_names_the_times_that_the_bucket_may_lack() {
-    let (labels, uploaded) = (Labels::from_pairs(WEST.iter().copied()), TimeRange::new(0, 1_800_000));
+    let labels = Labels::from_pairs(WEST.iter().copied());
+    let uploaded = TimeRange::new(0, 1_800_000);
     let mut bucket = info(WEST);
     "store".clone_into(&mut bucket.component);
     bucket.store.as_mut().unwrap().tsdbs.push(TsdbInfo { labels: labels.clone(), range: uploaded });

@@ -517,8 +517,9 @@ mod tests {
     #[test]
     fn ended_series_make_room_for_a_corrected_sender_but_not_for_another_explosion() {
         let tenants = with_limit_of_100();
-        let (head, mut out, mut points) =
-            (Head::new(0), RecordWriter::new(&tenants.external_labels("t").unwrap()), Vec::new());
+        let head = Head::new(0);
+        let mut out = RecordWriter::new(&tenants.external_labels("t").unwrap());
+        let mut points = Vec::new();
         point::put_sample(&mut points, 0, 0, 1.0);
         (0..200).for_each(|id| {
             out.series(&key(&Labels::from_pairs([(METRIC_NAME, "m"), ("id", &id.to_string())])), &points)

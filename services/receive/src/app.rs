@@ -107,8 +107,9 @@ async fn join(
 ) -> anyhow::Result<(Arc<Journal>, Membership)> {
     let flags = &config.members;
     let siblings = siblings(config)?;
-    let (name, instance_id, zone) =
-        (flags.name.clone(), instance_id.to_owned(), flags.zone.clone().unwrap_or_default());
+    let name = flags.name.clone();
+    let instance_id = instance_id.to_owned();
+    let zone = flags.zone.clone().unwrap_or_default();
     let member = MemberSettings {
         name,
         name_flag: "--farview.receive-name",
@@ -193,7 +194,9 @@ async fn bind_for_senders(
     routes: Router,
     process: &Process,
 ) -> anyhow::Result<HttpServer> {
-    let (cert, key, ca) = (flags.server_cert.as_ref(), flags.server_key.as_ref(), flags.server_client_ca.as_ref());
+    let cert = flags.server_cert.as_ref();
+    let key = flags.server_key.as_ref();
+    let ca = flags.server_client_ca.as_ref();
     let tls = TlsServerFiles::from_pair("remote-write.server-tls", cert, key, ca)?.map(|files| TlsServerFiles {
         min_version: flags.server_min_version,
         ciphers: flags.server_ciphers,
@@ -285,7 +288,8 @@ impl farview_bootstrap::App for App {
     const BLOCKING_THREADS: usize = 32;
 
     async fn build(config: Config, process: Process) -> anyhow::Result<Self> {
-        let (service, instance_id) = (config.as_ref().clone(), ulid::Ulid::generate().to_string());
+        let service = config.as_ref().clone();
+        let instance_id = ulid::Ulid::generate().to_string();
         let open = |path| Access::open(path, &config.tenants.header);
         let access = config.write.access_file.as_deref().map(open).transpose()?;
         access.iter().for_each(|access| access.report_to(&process.facts));
@@ -310,7 +314,8 @@ impl farview_bootstrap::App for App {
             rules: Arc::clone(&receiver.rules),
             pod: config.members.services.is_empty().then(|| shards.info().member),
         };
-        let (rules, watching) = (Arc::clone(&receiver.rules), watch(Arc::clone(&receiver), labels.clone()));
+        let rules = Arc::clone(&receiver.rules);
+        let watching = watch(Arc::clone(&receiver), labels.clone());
         process.tasks.spawn("tenants", move |stop| async move {
             stop.run_until_cancelled(futures::future::join3(rules.tenants.watch(), metrics.forget_tenants(), watching))
                 .await;

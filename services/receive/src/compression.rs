@@ -33,7 +33,9 @@ pub(crate) fn decompress(encoding: &str, body: Vec<u8>, memory: &mut Memory) -> 
             Box::new(flate2::read::MultiGzDecoder::new(body))
         })
     };
-    let (mut reader, mut out, mut size) = (open().map_err(malformed)?, Vec::new(), 0);
+    let mut reader = open().map_err(malformed)?;
+    let mut out = Vec::new();
+    let mut size = 0;
     while let read @ 1.. = reader.by_ref().take(STEP).read_to_end(&mut out).map_err(malformed)? {
         memory.add(read * (BUFFER_COPIES + usize::from(is_zstd)))?;
         size += read;
@@ -58,7 +60,8 @@ mod tests {
     #[test]
     fn a_large_body_gets_a_buffer_of_its_size_or_is_refused() {
         for size in [0, 1_000, MAX_GROWING - 1, MAX_GROWING, MAX_GROWING + 300_000] {
-            let (text, mut gzip) = (b"0123456".repeat(size / 7 + 1)[..size].to_vec(), Vec::new());
+            let text = b"0123456".repeat(size / 7 + 1)[..size].to_vec();
+            let mut gzip = Vec::new();
             flate2::read::GzEncoder::new(&text[..], flate2::Compression::fast()).read_to_end(&mut gzip).unwrap();
             for (encoding, body) in [("gzip", gzip), ("zstd", zstd::encode_all(&text[..], 1).unwrap())] {
                 let within = |limit| decompress(encoding, body.clone(), &mut Pool::new(limit).request().unwrap());

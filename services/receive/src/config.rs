@@ -57,7 +57,8 @@ impl Flags for Config {
         "Accepts remote write and OTLP, stores the samples in a bucket, and serves the recent ones over StoreAPI.";
 
     fn validate(&self) -> Result<(), Error> {
-        let (tenants, name) = (&self.tenants, &self.journal.journal_name);
+        let tenants = &self.tenants;
+        let name = &self.journal.journal_name;
         let problem = if let Err(reason) = check_tenant(&tenants.default_tenant) {
             format!("--receive.default-tenant-id: {reason}")
         } else if tenants.label_name.is_empty() {

@@ -33,8 +33,8 @@ impl Decoders {
 
     /// Decodes a body as remote write 1.0, 2.0, OTLP or OTLP in JSON, for the formats 0 to 3. Returns the records, unless it is refused.
     pub fn decode(&self, format: u8, body: &[u8]) -> Option<Vec<u8>> {
-        let (sender, memory) =
-            (Sender { tenant: "t".to_owned(), ..Sender::default() }, self.rules.memory.request().ok()?);
+        let sender = Sender { tenant: "t".to_owned(), ..Sender::default() };
+        let memory = self.rules.memory.request().ok()?;
         let mut intake = Intake::new(Arc::clone(&self.rules), Arc::default(), sender, farview_facts::now(), memory);
         let body = Bytes::copy_from_slice(body);
         match format % 4 {

@@ -32,7 +32,9 @@ pub(crate) struct WriteService {
 impl WriteService {
     /// Stores a `WriteRequest` or one of its `TimeSeriesTenantTuple`s. Their series have the same field number as in remote write 1.0.
     async fn store(&self, part: Bytes) -> Result<Outcome, Refusal> {
-        let (mut fields, mut tenant, mut has_series) = (Cursor::new(&part), "", false);
+        let mut fields = Cursor::new(&part);
+        let mut tenant = "";
+        let mut has_series = false;
         while let Some(field) = fields.field()? {
             match field {
                 (1, _) => has_series = true,
@@ -50,8 +52,9 @@ impl WriteService {
     }
 
     async fn write(&self, message: Bytes) -> Result<(), Refusal> {
-        let (mut memory, mut fields, mut parts) =
-            (self.receiver.rules.memory.request()?, Cursor::new(&message), vec![message.clone()]);
+        let mut memory = self.receiver.rules.memory.request()?;
+        let mut fields = Cursor::new(&message);
+        let mut parts = vec![message.clone()];
         memory.add(message.len())?;
         while let Some(field) = fields.field()? {
             if let (4, Field::Bytes(start, end)) = field {
@@ -59,8 +62,8 @@ impl WriteService {
                 parts.push(fields.bytes(start, end));
             }
         }
-        let (mut results, mut worst) =
-            (stream::iter(parts).map(|part| self.store(part)).buffer_unordered(CONCURRENT_TENANTS), None);
+        let mut results = stream::iter(parts).map(|part| self.store(part)).buffer_unordered(CONCURRENT_TENANTS);
+        let mut worst = None;
         while let Some(result) = results.next().await {
             let refusal = result
                 .inspect_err(|refusal| self.receiver.note(refusal))

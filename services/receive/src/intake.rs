@@ -93,7 +93,8 @@ impl Outcome {
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         let status = *self.rejected.keys().next()?;
         let reasons: Vec<&str> = self.rejected.values().map(|(_, reason)| reason.as_str()).collect();
-        let (stored, rejected) = (self.floats + self.histograms, self.rejected_samples());
+        let stored = self.floats + self.histograms;
+        let rejected = self.rejected_samples();
         Some(Refusal::new(status, format!("samples stored: {stored}, rejected: {rejected}; {}", reasons.join("; "))))
     }
 }
@@ -223,8 +224,8 @@ impl Intake {
         }
         let external = Labels::from_pairs(replica.iter().copied()).with(&self.rules.tenants.external_labels(tenant)?);
         self.memory.add(2 * external.size_bytes() + WINDOW_OVERHEAD)?;
-        let (refusal, restrictions) =
-            (self.sender.refusal(tenant).or(self.verdict.refusal(tenant)), self.verdict.of(tenant));
+        let refusal = self.sender.refusal(tenant).or(self.verdict.refusal(tenant));
+        let restrictions = self.verdict.of(tenant);
         let (windows, limited) = Default::default();
         self.streams.push(Stream { tenant: tenant.to_owned(), external, refusal, restrictions, windows, limited });
         self.places.insert(self.key.clone(), self.streams.len() - 1);
@@ -234,7 +235,8 @@ impl Intake {
     /// Finds the stream of a series and encodes its other labels as `self.key`. Returns the position of the stream, or a fault.
     fn place(&mut self, labels: &[(&str, &str)]) -> Result<Result<usize, String>, Refusal> {
         let rules = Arc::clone(&self.rules);
-        let (split, names) = (rules.tenants.flags.split_label.as_deref(), &rules.tenants.flags.replica_labels);
+        let split = rules.tenants.flags.split_label.as_deref();
+        let names = &rules.tenants.flags.replica_labels;
         let tenant = labels.iter().find(|(name, _)| Some(*name) == split).map(|(_, value)| *value);
         if let Some(fault) = tenant.and_then(|name| check_tenant(name).err()) {
             return Ok(Err(fault));
@@ -295,7 +297,8 @@ impl Intake {
         if let Some(restriction) = stream.restrictions.iter().find(|restriction| restriction.applies_to(labels)) {
             self.memory
                 .add(self.key.len() + 2 * size_of::<LimitedSeries>() + samples.capacity() * size_of::<Sample>())?;
-            let (key, samples) = (self.key.clone(), std::mem::take(samples));
+            let key = self.key.clone();
+            let samples = std::mem::take(samples);
             stream.limited.push(LimitedSeries { key, samples, restriction: Arc::clone(restriction) });
             return Ok(());
         }

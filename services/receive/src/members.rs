@@ -16,7 +16,8 @@ use std::sync::Arc;
 /// # Errors
 /// If the hashrings are invalid.
 pub(crate) fn services(config: &Config) -> anyhow::Result<Vec<String>> {
-    let (flags, endpoints) = (&config.members, tenants::endpoints(&config.tenants)?);
+    let flags = &config.members;
+    let endpoints = tenants::endpoints(&config.tenants)?;
     if !config.journal.objstore.is_set() {
         return Ok(Vec::new());
     }
@@ -145,7 +146,8 @@ mod tests {
             super::services(&farview_config::parse([&[ring], flags].concat()).unwrap())
                 .map_err(|error| error.to_string())
         };
-        let (bucket, pod) = ("--objstore.config=x", "--receive.local-endpoint=r-0.r.ns.svc.cluster.local:1");
+        let bucket = "--objstore.config=x";
+        let pod = "--receive.local-endpoint=r-0.r.ns.svc.cluster.local:1";
         assert_eq!(services(&[bucket, pod]).unwrap(), ["dns+r.ns.svc.cluster.local:1"]);
         assert_eq!(services(&[bucket, "--receive.local-endpoint=host-1.example.org:1"]).unwrap(), ["a:1", "b:1"]);
     }

@@ -100,7 +100,8 @@ impl Metrics {
 
     /// Records the size of a request.
     pub(crate) fn observe(&self, code: &str, tenant: String, series: u64, samples: u64) {
-        let (labels, mut used) = ([("code", code.to_owned()), ("tenant", tenant)], self.used.lock());
+        let labels = [("code", code.to_owned()), ("tenant", tenant)];
+        let mut used = self.used.lock();
         self.series.get_or_create(&labels).observe(series as f64);
         self.samples.get_or_create(&labels).observe(samples as f64);
         used.insert(labels, Instant::now());

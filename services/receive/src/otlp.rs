@@ -338,8 +338,8 @@ impl Converter<'_> {
             ),
             _ => (Vec::new(), Vec::new()),
         };
-        let ((positive_spans, positive_buckets), (negative_spans, negative_buckets)) =
-            (side(&sent.positive), side(&sent.negative));
+        let (positive_spans, positive_buckets) = side(&sent.positive);
+        let (negative_spans, negative_buckets) = side(&sent.negative);
         let histogram = FloatHistogram {
             schema: sent.scale,
             zero_threshold: sent.zero_threshold.max(DEFAULT_ZERO_THRESHOLD),
@@ -371,8 +371,8 @@ impl Converter<'_> {
         "target_info".clone_into(&mut self.name);
         self.is_delta = false;
         labels.append(&mut self.identity);
-        let (times, mut point) =
-            (std::mem::take(&mut self.times), Point { labels, time: i64::MIN, start: 0, is_stale: false });
+        let times = std::mem::take(&mut self.times);
+        let mut point = Point { labels, time: i64::MIN, start: 0, is_stale: false };
         for time in &times {
             if *time >= point.time + TARGET_INFO_INTERVAL || Some(time) == times.last() {
                 point.time = *time;
@@ -389,6 +389,7 @@ fn exemplar(sent: &Exemplar) -> Option<farview_model::metadata::Exemplar> {
     let attributes = sent.filtered_attributes.iter().map(|attribute| (attribute.key.as_str(), names::text(attribute)));
     let all: Vec<(&str, String)> = ids.into_iter().chain(attributes).collect();
     let all: Vec<(&str, &str)> = all.iter().map(|(name, value)| (*name, value.as_str())).collect();
-    let (value, time) = (number(sent.as_double, sent.as_int)?, millis(sent.time_unix_nano));
+    let value = number(sent.as_double, sent.as_int)?;
+    let time = millis(sent.time_unix_nano);
     sample::exemplar(&all, value, time).or_else(|| sample::exemplar(&all[..2], value, time))
 }

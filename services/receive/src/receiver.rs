@@ -54,7 +54,8 @@ struct Occurrences {
 
 impl Recurring {
     fn log(&self, message: &str, text: &str) {
-        let (mut all, now) = (self.0.lock(), farview_facts::now());
+        let mut all = self.0.lock();
+        let now = farview_facts::now();
         if now - all.logged >= LOG_INTERVAL {
             all.logged = now;
             tracing::warn!(reason = text, "{message}");
@@ -62,7 +63,8 @@ impl Recurring {
     }
 
     fn record(&self, text: String) {
-        let (Occurrences { last, problem, .. }, now) = (&mut *self.0.lock(), farview_facts::now());
+        let Occurrences { last, problem, .. } = &mut *self.0.lock();
+        let now = farview_facts::now();
         problem.take_if(|_| now - *last >= REPORTED_FOR);
         Problem::update(problem, Some(text), now);
         *last = now;
@@ -116,8 +118,10 @@ impl Receiver {
             twins: Recurring::default(),
             unclear_names: Recurring::default(),
         };
-        let (journal, admission) = (Arc::clone(&this.journal), Arc::clone(&this.admission));
-        let (refusals, twins) = (this.refusals.clone(), this.twins.clone());
+        let journal = Arc::clone(&this.journal);
+        let admission = Arc::clone(&this.admission);
+        let refusals = this.refusals.clone();
+        let twins = this.twins.clone();
         facts.add_known(move |own| {
             let restricted =
                 admission.verdict.load().refusing().map(|one| Problem { since: one.since, error: one.notice().text });
@@ -163,7 +167,8 @@ impl Receiver {
         self.metrics.pending.inc();
         let _pending = Pending(&self.metrics.pending);
         let turn = Arc::clone(&self.decoders).acquire_owned().await;
-        let (rules, verdict) = (Arc::clone(&self.rules), self.admission.verdict.load_full());
+        let rules = Arc::clone(&self.rules);
+        let verdict = self.admission.verdict.load_full();
         let mut intake = Intake::new(rules, verdict, sender.clone(), self.journal.now(), memory);
         let decoding = compute(move || {
             let _turn = turn;
@@ -189,7 +194,8 @@ impl Receiver {
             let slots = if self.journal.is_open() { self.journal.slots() } else { Slots::ALL };
             self.deliveries.note_backlog(intake.sampled, slots, arrived, now);
         }
-        let (outcome, metrics) = (intake.outcome, &self.metrics);
+        let outcome = intake.outcome;
+        let metrics = &self.metrics;
         let status = written.as_ref().err().map(|refusal| &refusal.status).or(outcome.rejected.keys().next());
         metrics.observe(
             status.unwrap_or(&StatusCode::OK).as_str(),

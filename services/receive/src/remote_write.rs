@@ -48,7 +48,8 @@ pub(crate) fn decode(version: Version, body: &Bytes, intake: &mut Intake) -> Res
             decoder.symbols.push(request.text(start, end).ok());
         }
     }
-    let (mut request, mut largest) = (Cursor::new(body), 0);
+    let mut request = Cursor::new(body);
+    let mut largest = 0;
     while let Some((number, field)) = request.field()? {
         let Field::Bytes(start, end) = field else { continue };
         match (version, number) {
@@ -102,7 +103,8 @@ fn type_name(number: u64) -> &'static str {
 }
 
 fn metadata_v1(mut message: Cursor<'_>, intake: &mut Intake) -> Result<(), Refusal> {
-    let (mut metric_type, mut texts) = (0, [""; 6]);
+    let mut metric_type = 0;
+    let mut texts = [""; 6];
     while let Some(field) = message.field()? {
         match field {
             (1, Field::Varint(number)) => metric_type = number,
@@ -128,7 +130,9 @@ fn integers<const N: usize>(mut message: Cursor<'_>, numbers: [u64; N]) -> Resul
 
 impl<'a> Decoder<'a> {
     fn series(&mut self, mut message: Cursor<'a>, intake: &mut Intake) -> Result<(), Refusal> {
-        let (mut labels, mut created, mut metadata) = (std::mem::take(&mut self.series.labels), 0, [0; 3]);
+        let mut labels = std::mem::take(&mut self.series.labels);
+        let mut created = 0;
+        let mut metadata = [0; 3];
         self.series.fault = self.labels(message, &mut labels)?;
         self.series.labels = labels;
         while let Some((number, field)) = message.field()? {
@@ -219,7 +223,8 @@ impl<'a> Decoder<'a> {
 
     /// Reads the float in the field `first`, and the times in the two fields after it.
     fn value_and_times(&self, mut message: Cursor<'_>, first: u64) -> Result<(f64, [i64; 2]), FrameError> {
-        let (mut value, mut times) = (0.0, [0; 2]);
+        let mut value = 0.0;
+        let mut times = [0; 2];
         while let Some((number, field)) = message.field()? {
             match (number.wrapping_sub(first), field) {
                 (0, Field::Bytes(start, end)) if let Ok(bytes) = self.body[start..end].try_into() => {
@@ -240,7 +245,8 @@ impl<'a> Decoder<'a> {
     }
 
     fn exemplar(&mut self, message: Cursor<'a>, memory: &mut Memory) -> Result<(), Refusal> {
-        let (mut labels, (value, [time, _])) = (Vec::new(), self.value_and_times(message, 2)?);
+        let mut labels = Vec::new();
+        let (value, [time, _]) = self.value_and_times(message, 2)?;
         if self.labels(message, &mut labels)?.is_none()
             && let Some(exemplar) = exemplar(&labels, value, time)
         {

@@ -48,7 +48,8 @@ pub(crate) struct Witness {
 
 impl Witness {
     pub(crate) fn keep_least(least: &mut Option<Self>, external: &Labels, key: &[u8], sample: &Sample) {
-        let (id, time) = (record::id(key), sample.time);
+        let id = record::id(key);
+        let time = sample.time;
         if least.as_ref().is_none_or(|least| (id, least.time) < (least.id, time)) {
             let value = match &sample.value {
                 Value::Float(value) => *value,
@@ -86,7 +87,8 @@ impl Twins {
         {
             return None;
         }
-        let (labels, mut addresses) = (record::labels(&key).ok()?.with(&external), [&*last.address, address]);
+        let labels = record::labels(&key).ok()?.with(&external);
+        let mut addresses = [&*last.address, address];
         addresses.sort_unstable();
         Some(format!("{} both write the {}", addresses.join(" and "), show(&Vec::from_iter(labels.iter()))))
     }
@@ -147,7 +149,8 @@ pub(crate) fn slowest_job(head: &Head) -> Option<(i64, String)> {
 
 /// Returns the labels in which replicas differ, and whether each one is an external label. Replicas have the same series `up`.
 pub(crate) fn replica_labels(head: &Head) -> BTreeMap<String, bool> {
-    let (mut seen, mut found) = (HashSet::new(), BTreeMap::new());
+    let mut seen = HashSet::new();
+    let mut found = BTreeMap::new();
     let recent = TimeRange::new(farview_facts::now() - 600_000, i64::MAX);
     for stream in head.streams() {
         let external = stream.external();

@@ -58,7 +58,8 @@ pub(crate) async fn tsdb(
     if params.all_tenants && headers.contains_key(&tenants.flags.header) {
         return Err(Refusal::invalid(format!("use either all_tenants or the header {}", tenants.flags.header)));
     }
-    let (wanted, mut streams) = (tenants.of_request(&headers)?, BTreeMap::<String, Vec<_>>::new());
+    let wanted = tenants.of_request(&headers)?;
+    let mut streams = BTreeMap::<String, Vec<_>>::new();
     for stream in receiver.journal.head().streams() {
         let tenant = stream.external().get(&tenants.flags.label_name).unwrap_or_default();
         if params.all_tenants || tenant == wanted {

@@ -81,7 +81,9 @@ impl TryFrom<HashringFields> for Hashring {
 
 /// Converts a pattern with `*`, `?`, `[a-z]` and `\` to a regular expression.
 fn glob_pattern(glob: &str) -> String {
-    let (mut pattern, mut in_class, mut rest) = (String::new(), false, glob.chars());
+    let mut pattern = String::new();
+    let mut in_class = false;
+    let mut rest = glob.chars();
     while let Some(c) = rest.next() {
         match (c, in_class) {
             ('*', false) => pattern.push_str(".*"),
@@ -233,8 +235,8 @@ pub(crate) struct Tenants {
 
 impl Tenants {
     pub(crate) fn new(flags: TenantFlags, metrics: Metrics) -> Result<Self, farview_config::Error> {
-        let (hashrings, limits) =
-            (Watched::new(&flags.hashrings, &metrics.hashrings)?, Watched::new(&flags.limits, &metrics.limits)?);
+        let hashrings = Watched::new(&flags.hashrings, &metrics.hashrings)?;
+        let limits = Watched::new(&flags.limits, &metrics.limits)?;
         let this = Self { flags, own_endpoint: None, hashrings, limits, metrics };
         this.export_limits();
         Ok(this)

@@ -22,7 +22,8 @@ const V2: (&str, &str) = ("Content-Type", "application/x-protobuf; proto=io.prom
 const HOUR: i64 = 3_600_000;
 
 fn histogram(offset: i32, length: u32) -> Vec<u8> {
-    let (count, positive_spans) = (Some(Count::CountInt(3)), vec![BucketSpan { offset, length }]);
+    let count = Some(Count::CountInt(3));
+    let positive_spans = vec![BucketSpan { offset, length }];
     Histogram { timestamp: now(), count, positive_spans, positive_deltas: vec![1, 1], ..Histogram::default() }
         .encode_to_vec()
 }
@@ -34,7 +35,8 @@ fn request_v2(references: &[u8], samples: &[u8]) -> Vec<u8> {
 
 #[tokio::test]
 async fn late_repeated_and_unordered_samples_are_stored() {
-    let (stage, now) = (Stage::start(&[]).await, now());
+    let stage = Stage::start(&[]).await;
+    let now = now();
     let samples = [sample(now, 3.0), sample(now - 23 * HOUR, 1.0), sample(now - 1, 2.0), sample(now, 0.0)].concat();
     for labels in ["a=1,b=2", "b=2,c=,a=1"] {
         check(stage.write("", &series(labels, &samples)).await, 200, "");
@@ -42,7 +44,8 @@ async fn late_repeated_and_unordered_samples_are_stored() {
     check(stage.write("", &[]).await, 200, "");
     check(stage.write("h", &series("a=2", &field(4, &histogram(0, 2)))).await, 200, "");
     stage.expect(&["{a=1, b=2, tenant_id=default-tenant} [1.0, 2.0, 3.0]", "{a=2, tenant_id=h} [3.0]"]).await;
-    let (client, options) = (StoreClient::new(stage.channel.clone()), CallOptions::default());
+    let client = StoreClient::new(stage.channel.clone());
+    let options = CallOptions::default();
     let names = LabelsRequest::names(TimeRange::ALL, vec!["tenant_id=h".parse().unwrap()]);
     assert_eq!(client.label_names(&names, &options).await.unwrap().values, ["a", "tenant_id"]);
     let values = LabelsRequest::values("tenant_id", TimeRange::new(0, now - HOUR), Vec::new());
@@ -57,7 +60,8 @@ async fn late_repeated_and_unordered_samples_are_stored() {
 
 #[tokio::test]
 async fn bad_series_are_named_and_the_others_are_stored() {
-    let (stage, now) = (Stage::start(&["--receive.split-tenant-label-name=team"]).await, now());
+    let stage = Stage::start(&["--receive.split-tenant-label-name=team"]).await;
+    let now = now();
     let one = sample(now, 9.0);
     let cases = [
         (series("=x", &one), 400, "a label has no name"),
@@ -80,7 +84,8 @@ async fn bad_series_are_named_and_the_others_are_stored() {
 
 #[tokio::test]
 async fn version_2_reports_the_written_samples() {
-    let (stage, one) = (Stage::start(&[]).await, sample(now() - 1000, 1.0));
+    let stage = Stage::start(&[]).await;
+    let one = sample(now() - 1000, 1.0);
     let good = request_v2(&[1, 2], &[one.clone(), field(3, &histogram(0, 2))].concat());
     for (references, text) in
         [(&[1][..], "odd"), (&[1, 99], "symbol"), (&[1, 3], "UTF-8"), (&[0, 1], "histograms-written\": \"1\"")]
@@ -105,7 +110,8 @@ async fn bad_requests_get_their_cause() {
         flate2::read::GzEncoder::new(body, flate2::Compression::default()).read_to_end(&mut out).unwrap();
         out
     };
-    let (encoding, json) = (|name| ("Content-Encoding", name), ("Content-Type", "application/json"));
+    let encoding = |name| ("Content-Encoding", name);
+    let json = ("Content-Type", "application/json");
     let unspecified =
         br#"{"resourceMetrics":[{"scopeMetrics":[{"metrics":[{"name":"d","sum":{"dataPoints":[{}]}}]}]}]}"#;
     for (path, header, body, status, text) in [
@@ -179,7 +185,8 @@ async fn limits_apply_to_each_tenant_and_are_reloaded() {
 
 #[tokio::test]
 async fn senders_wait_while_the_memory_is_full() {
-    let (stage, request) = (Stage::start(&["--farview.journal-memory=100B"]).await, series("a=1", &sample(now(), 1.0)));
+    let stage = Stage::start(&["--farview.journal-memory=100B"]).await;
+    let request = series("a=1", &sample(now(), 1.0));
     until("the memory is full", async || !stage.write("", &request).await.starts_with("200")).await;
     check(stage.write("", &request).await, 503, "--farview.journal-memory");
 }
@@ -230,8 +237,10 @@ async fn copies_from_a_router_count_once_and_are_not_relabelled_again() {
 
 #[tokio::test]
 async fn the_certificate_of_a_sender_determines_its_tenant() {
-    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new().unwrap());
-    let (server, sender) = (authority.issue("127.0.0.1").unwrap(), authority.issue("sender").unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let authority = Authority::new().unwrap();
+    let server = authority.issue("127.0.0.1").unwrap();
+    let sender = authority.issue("sender").unwrap();
     let [cert, key, ca] =
         [("cert", server.cert), ("key", server.key), ("client-ca", authority.pem())].map(|(name, pem)| {
             std::fs::write(dir.path().join(name), pem).unwrap();
@@ -254,7 +263,8 @@ async fn the_certificate_of_a_sender_determines_its_tenant() {
 
 #[tokio::test]
 async fn statistics_are_given_for_one_tenant_or_all() {
-    let (stage, now) = (Stage::start(&[]).await, now());
+    let stage = Stage::start(&[]).await;
+    let now = now();
     let request = ["__name__=m,a=1", "__name__=m,a=22", "__name__=n"].map(|labels| series(labels, &sample(now, 1.0)));
     check(stage.write("t", &request.concat()).await, 200, "");
     check(stage.write("", &request[2]).await, 200, "");

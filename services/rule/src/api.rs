@@ -53,7 +53,8 @@ impl Api {
     fn alert(&self, alert: &farview_rules::Alert) -> Alert {
         let mut value = String::new();
         number::push_exponent(&mut value, alert.value);
-        let (labels, annotations) = (alert.labels.with(&self.external), alert.annotations.clone());
+        let labels = alert.labels.with(&self.external);
+        let annotations = alert.annotations.clone();
         Alert { labels, annotations, state: alert.state, active_at: time(Some(alert.active_at)), value }
     }
 
@@ -100,7 +101,8 @@ impl Api {
         };
         let board = Arc::clone(&self.board.borrow());
         let show = |number: usize| {
-            let (entry, attempt) = (&board.book.groups[number], *board.groups[number].as_ref()?.lock());
+            let entry = &board.book.groups[number];
+            let attempt = *board.groups[number].as_ref()?.lock();
             let mut group = RuleGroup {
                 name: entry.group.name.clone(),
                 file: entry.group.file.clone(),
@@ -162,7 +164,10 @@ async fn rules(State(api): State<Api>, Query(parameters): Query<Vec<(String, Str
         "record" => Some(RuleType::Recording),
         other => return bad_request(&format!("type: {other:?} is neither alert nor record")),
     };
-    let (names, groups, files, selectors) = (all("rule_name[]"), all("rule_group[]"), all("file[]"), all("match[]"));
+    let names = all("rule_name[]");
+    let groups = all("rule_group[]");
+    let files = all("file[]");
+    let selectors = all("match[]");
     let with_alerts = all("exclude_alerts").concat() != "true";
     let to_json = |Shown { group, strategy, extras }| {
         let mut group = json::group(&group, with_alerts);

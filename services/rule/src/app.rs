@@ -63,7 +63,9 @@ async fn join(
     instance_id: &str,
     has_journal: bool,
 ) -> anyhow::Result<(Option<Arc<Journal>>, Membership)> {
-    let (flags, results, grpc) = (&config.members, &config.results, &config.as_ref().grpc);
+    let flags = &config.members;
+    let results = &config.results;
+    let grpc = &config.as_ref().grpc;
     let member = MemberSettings {
         name: flags.name.clone(),
         name_flag: "--farview.rule-name",
@@ -187,9 +189,13 @@ impl farview_bootstrap::App for App {
     const BLOCKING_THREADS: usize = 16;
 
     async fn build(config: Config, process: Process) -> anyhow::Result<Self> {
-        let (service, rules, results) = (config.as_ref(), &config.rules, &config.results);
-        let (external, instance_id) = (config.external_labels(), ulid::Ulid::generate().to_string());
-        let (metrics, options) = (process.registry.register(Metrics::register), engine_options(&config)?);
+        let service = config.as_ref();
+        let rules = &config.rules;
+        let results = &config.results;
+        let external = config.external_labels();
+        let instance_id = ulid::Ulid::generate().to_string();
+        let metrics = process.registry.register(Metrics::register);
+        let options = engine_options(&config)?;
         let mut destinations = Vec::new();
         for endpoint in results.remote_write.parse::<RemoteWriteFile>()?.unwrap_or_default().remote_write {
             let (name, remote) = RemoteWrite::new(endpoint, external.clone()).context("--remote-write.config")?;
@@ -219,8 +225,10 @@ impl farview_bootstrap::App for App {
         let client = Arc::new(client);
         let dns = dns("thanos_rule_alertmanagers");
         let finder = Finder { lookup, interval: config.alerts.lookup_interval.get(), metrics: dns, connections: 1 };
-        let (catch_up, outage_tolerance) = (rules.catch_up.as_millis(), rules.outage_tolerance.as_millis());
-        let (members, progress) = (Arc::clone(&membership.members), progress_labels("group", ""));
+        let catch_up = rules.catch_up.as_millis();
+        let outage_tolerance = rules.outage_tolerance.as_millis();
+        let members = Arc::clone(&membership.members);
+        let progress = progress_labels("group", "");
         let is_divided = !config.members.services.is_empty();
         let recent = |(journal, store)| Recent {
             journal,
@@ -305,16 +313,19 @@ impl farview_bootstrap::App for App {
             needs.push(needed.client.need());
             needs
         });
-        let (files, shards) = (RuleFiles { patterns: rules.files.clone(), defaults }, membership.shards.clone());
+        let files = RuleFiles { patterns: rules.files.clone(), defaults };
+        let shards = membership.shards.clone();
         let bucket_id = membership.bucket_id;
         let manager = Manager::new(Arc::clone(&shared), files, membership).await?;
 
-        let (board, files, name) = (manager.board(), manager.files_status(), shards.info().member);
+        let board = manager.board();
+        let files = manager.files_status();
+        let name = shards.info().member;
         let facts =
             Arc::new(Facts { shared: Arc::clone(&shared), board, files, name, unseen_since: Default::default() });
         facts.report_to(&process.facts);
-        let (missing_for, labels) =
-            (config.alerts.missing_for.as_millis(), Labels::from_pairs(config.alerts.missing_labels.clone()));
+        let missing_for = config.alerts.missing_for.as_millis();
+        let labels = Labels::from_pairs(config.alerts.missing_labels.clone());
         let lists = farview_bootstrap::JsonServer(crate::api::lists::ListsMethod {
             shared: Arc::clone(&shared),
             board: manager.board(),
@@ -327,7 +338,8 @@ impl farview_bootstrap::App for App {
             Ok(())
         });
         let (requests, reloads) = mpsc::channel(1);
-        let (hangups, on_hangup) = (process.hangups.subscribe(), requests.clone());
+        let hangups = process.hangups.subscribe();
+        let on_hangup = requests.clone();
         process.tasks.spawn("SIGHUP", async move |stop: CancellationToken| {
             stop.run_until_cancelled(reload_on_hangup(hangups, on_hangup)).await;
             Ok(())

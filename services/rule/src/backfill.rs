@@ -187,8 +187,11 @@ impl Backfill {
 
 impl Tool for Backfill {
     async fn run(self, out: &mut dyn Write) -> anyhow::Result<bool> {
-        let (book, range, (tasks, _failures)) = (self.book()?, self.range(), TaskGroup::new());
-        let (client, external) = (self.client(&tasks)?, Labels::from_pairs(self.labels.iter().cloned()));
+        let book = self.book()?;
+        let range = self.range();
+        let (tasks, _failures) = TaskGroup::new();
+        let client = self.client(&tasks)?;
+        let external = Labels::from_pairs(self.labels.iter().cloned());
         let bucket =
             BucketConfig::read_required(&self.objstore)?.create(BucketMetrics::register(&mut Registry::default()))?;
         let bucket = Backfiller::start(bucket.purpose(Purpose::Upload), external.clone(), "ruler").await?;
@@ -201,7 +204,9 @@ impl Tool for Backfill {
         let folder = self.data_dir.clone().unwrap_or_else(std::env::temp_dir);
         let (levels, circular) = levels(&book);
         let bar = progress::bar(levels.len() * windows(range).count(), "Evaluating");
-        let (mut blocks, mut samples, mut present) = (0, 0, 0);
+        let mut blocks = 0;
+        let mut samples = 0;
+        let mut present = 0;
         for level in &levels {
             let mut rules: Vec<_> =
                 level.iter().map(|rule| Evaluation::new(&book, *rule, &client, &external)).collect();

@@ -172,7 +172,8 @@ pub(crate) fn may_write(rule: &Rule, matchers: &[Matcher]) -> bool {
 
 /// Returns the labels that tell which data a result of a rule depends on.
 fn kept_labels(expr: &Expr, rule: &Rule, defaults: &Defaults) -> KeptLabels {
-    let (mut kept, selectors) = (KeptLabels::of(expr), expr.selectors());
+    let mut kept = KeptLabels::of(expr);
+    let selectors = expr.selectors();
     // If all selectors require a value, all results depend on a source that matches.
     let is_fixed =
         |one: &&Matcher| one.op() == MatchOp::Equal && selectors.iter().all(|other| other.matchers.contains(one));
@@ -194,7 +195,8 @@ pub(crate) fn reachable<I: Iterator<Item = usize>>(start: usize, successors: imp
 
 impl Book {
     pub(crate) fn new(groups: Vec<Group>, defaults: &Defaults) -> Self {
-        let (mut book, mut namesakes) = (Self::default(), HashMap::new());
+        let mut book = Self::default();
+        let mut namesakes = HashMap::new();
         for group in groups {
             let number = *namesakes.entry(group.name.clone()).and_modify(|count| *count += 1).or_insert(1);
             let first = book.rules.len();
@@ -310,8 +312,8 @@ impl Book {
         };
         for entry in &self.rules {
             for producer in &entry.producers {
-                let (a, b) =
-                    (leader(&mut leaders, entry.group), leader(&mut leaders, self.rules[*producer as usize].group));
+                let a = leader(&mut leaders, entry.group);
+                let b = leader(&mut leaders, self.rules[*producer as usize].group);
                 let (first, second) =
                     if self.groups[a].group.name <= self.groups[b].group.name { (a, b) } else { (b, a) };
                 leaders[second] = first;
@@ -325,7 +327,8 @@ impl Book {
 
     /// Removes the dependencies between groups that would make rules wait for each other, and marks the remaining producers.
     fn break_cycles(&mut self) {
-        let (mut is_free, mut has_changed) = (vec![false; self.rules.len()], true);
+        let mut is_free = vec![false; self.rules.len()];
+        let mut has_changed = true;
         while std::mem::take(&mut has_changed) {
             for (at, entry) in self.rules.iter().enumerate() {
                 if !is_free[at] && entry.producers.iter().all(|producer| is_free[*producer as usize]) {

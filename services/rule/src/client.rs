@@ -475,8 +475,8 @@ async fn read(sent: Result<Response, String>, query: Query<'_>) -> Result<Answer
         return Err(Failure::Unavailable(describe(response).await));
     }
     let header = |name| Some(response.headers().get(name)?.to_str().ok()?.to_owned());
-    let (is_complete, replica_labels) =
-        (header("x-farview-complete").map(|value| value == "true"), header("x-farview-replica-labels"));
+    let is_complete = header("x-farview-complete").map(|value| value == "true");
+    let replica_labels = header("x-farview-replica-labels");
     let is_from_unready = header(READY_HEADER).is_some();
     let has_used_attached = header(attached::HEADER).is_some();
     let mut body = Vec::new();
@@ -489,7 +489,8 @@ async fn read(sent: Result<Response, String>, query: Query<'_>) -> Result<Answer
     if is_rejected {
         return Err(json::rejection(response.status(), &body));
     }
-    let (is_large, is_range) = (body.len() > 64 << 10, query.step > 0);
+    let is_large = body.len() > 64 << 10;
+    let is_range = query.step > 0;
     let parse = move || json::answer(&body, (is_complete, replica_labels.as_deref()), is_range);
     let answer = if is_large { farview_host::blocking(parse).await } else { parse() }?;
     Ok(Answer { is_from_unready, has_used_attached, ..answer })

@@ -130,7 +130,8 @@ impl GroupRun {
 
     /// Returns whether the group has missed times, and another member has evaluated one of them after the time `since`.
     async fn is_overtaken(&self, since: Option<i64>) -> bool {
-        let (schedule, cursor) = (self.scope.group().schedule, self.rules.iter().filter_map(RuleRun::cursor).max());
+        let schedule = self.scope.group().schedule;
+        let cursor = self.rules.iter().filter_map(RuleRun::cursor).max();
         self.scope.shared.history.is_divided
             && cursor.is_some_and(|cursor| cursor < schedule.previous(schedule.latest(now())))
             && self.scope.has_progress(|past| past.evaluated > cursor.max(since)).await
@@ -146,7 +147,9 @@ impl GroupRun {
     /// Waits a short time for the past of a group that is new to this member. New rules begin without it otherwise.
     async fn begin(&mut self) {
         self.reading = JoinSet::new();
-        let (began, interval, mut delay) = (now(), self.scope.group().schedule.interval, RETRY_DELAYS.0);
+        let began = now();
+        let interval = self.scope.group().schedule.interval;
+        let mut delay = RETRY_DELAYS.0;
         let mut failed_reads = 0;
         while self.rules.iter().all(|rule| rule.cursor().is_none())
             && let Err(error) = self.restore().await
@@ -261,14 +264,16 @@ impl GroupRun {
     }
 
     async fn iterate(&mut self, t: i64) {
-        let (began, interval) = (now(), self.scope.group().schedule.interval);
+        let began = now();
+        let interval = self.scope.group().schedule.interval;
         let is_slow = self.overruns >= SLOW_AFTER || self.is_hurried;
         self.rules.iter_mut().for_each(|rule| rule.begin_interval(&self.scope, t, is_slow));
         // Data that have been missing for a whole interval rarely return within moments.
         let is_lasting = self.rules.iter().any(RuleRun::is_stalled);
         let longest = (interval / 3).clamp(RETRY_DELAYS.0, RETRY_DELAYS.1);
         let mut delay = if is_lasting { longest } else { RETRY_DELAYS.0 };
-        let (mut seconds, mut samples) = (None, 0);
+        let mut seconds = None;
+        let mut samples = 0;
         loop {
             if self.rules.iter().any(RuleRun::awaits_journal) && !self.scope.shared.history.lacks_journal() {
                 // The rules that read results wait for this.
@@ -299,7 +304,9 @@ impl GroupRun {
 
     /// Tries once to evaluate each rule that is due. Returns the number of samples, and the duration without missed times in seconds.
     async fn pass(&mut self, t: i64, mut pass: Pass) -> (usize, f64) {
-        let (mut first, mut samples, mut began) = (0, 0, Instant::now());
+        let mut first = 0;
+        let mut samples = 0;
+        let mut began = Instant::now();
         while first < self.rules.len() {
             let independent = (first + 1..self.rules.len()).take_while(|at| self.scope.inputs_in_group(*at).is_empty());
             let end = first + 1 + independent.take(self.scope.shared.concurrency.saturating_sub(1)).count();
@@ -322,7 +329,8 @@ impl GroupRun {
                 continue;
             };
             rules.iter_mut().for_each(|rule| rule.forget(&returned));
-            let (clock, limit) = (Instant::now(), duration((scope.group().schedule.interval / 2).max(MIN_CATCH_UP)));
+            let clock = Instant::now();
+            let limit = duration((scope.group().schedule.interval / 2).max(MIN_CATCH_UP));
             let is_answered = timeout(limit, Box::pin(self.catch_up(t, clock + limit / 2))).await.unwrap_or(true);
             began += clock.elapsed();
             if !is_answered && !pass.is_last {
@@ -370,7 +378,8 @@ impl GroupRun {
         let Self { scope, rules, .. } = self;
         let first = rules.iter().filter_map(|rule| rule.ready_gap(scope)).map(|gap| gap.first).min();
         let Some(first) = first else { return false };
-        let (interval, steps) = (scope.group().schedule.interval, self.steps);
+        let interval = scope.group().schedule.interval;
+        let steps = self.steps;
         // A later rule must not get ahead of a reader from which its results cannot be hidden.
         let with_followers =
             rules.iter().filter(|rule| !rule.entry(scope).followers.is_empty() && rule.entry(scope).earlier.is_none());

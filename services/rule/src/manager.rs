@@ -99,7 +99,8 @@ impl Manager {
             stopped: Vec::new(),
         };
         this.load().await.map_err(anyhow::Error::msg)?;
-        let (groups, rules) = (vec![None; this.book.groups.len()], vec![None; this.book.rules.len()]);
+        let groups = vec![None; this.book.groups.len()];
+        let rules = vec![None; this.book.rules.len()];
         this.board.send_replace(Arc::new(Board { book: Arc::clone(&this.book), groups, rules }));
         Ok(this)
     }
@@ -117,7 +118,8 @@ impl Manager {
         mut reloads: mpsc::Receiver<Reload>,
         stop: CancellationToken,
     ) -> anyhow::Result<()> {
-        let (mut next_check, mut polls) = (Instant::now(), interval(FILE_INTERVAL));
+        let mut next_check = Instant::now();
+        let mut polls = interval(FILE_INTERVAL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut seen = self.loaded;
         loop {
@@ -161,7 +163,9 @@ impl Manager {
     }
 
     async fn load(&mut self) -> Result<(), String> {
-        let (files, metrics, book) = (Arc::clone(&self.files), &self.shared.metrics, Arc::clone(&self.book));
+        let files = Arc::clone(&self.files);
+        let metrics = &self.shared.metrics;
+        let book = Arc::clone(&self.book);
         let (loaded, unmatched);
         (self.loaded, unmatched, loaded) =
             blocking(move || (files.fingerprint(), files.unmatched(), files.load())).await;
@@ -359,11 +363,14 @@ impl Manager {
             board.own_groups().map(|at| &book.groups[at]),
         );
         for number in board.own_groups() {
-            let (group, shared) = (&book.groups[number], Arc::clone(&self.shared));
-            let (board, metrics) = (Arc::clone(&board), metrics.group(group));
+            let group = &book.groups[number];
+            let shared = Arc::clone(&self.shared);
+            let board = Arc::clone(&board);
+            let metrics = metrics.group(group);
             let scope = Scope { shared, board, number, metrics, overlap: Default::default() };
             let rules = runs[group.rules.clone()].iter_mut().filter_map(Option::take).collect();
-            let (mut group, stop) = (GroupRun::new(scope, rules), self.stop_tasks.clone());
+            let mut group = GroupRun::new(scope, rules);
+            let stop = self.stop_tasks.clone();
             self.tasks.spawn(async move {
                 stop.run_until_cancelled(group.run()).await;
                 group

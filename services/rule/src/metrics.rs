@@ -175,7 +175,8 @@ impl Metrics {
     }
 
     pub(crate) fn group(&self, entry: &GroupEntry) -> GroupMetrics {
-        let (labels, all) = (Self::labels(entry), &self.groups);
+        let labels = Self::labels(entry);
+        let all = &self.groups;
         all.interval.get_or_create(&labels).set(entry.schedule.interval as f64 / 1_000.0);
         all.rules.get_or_create(&labels).set(entry.rules.len() as f64);
         GroupMetrics {
@@ -199,7 +200,8 @@ impl Metrics {
         before: impl Iterator<Item = &'a GroupEntry>,
         after: impl Iterator<Item = &'a GroupEntry>,
     ) {
-        let (kept, all) = (after.map(Self::labels).collect::<std::collections::HashSet<_>>(), &self.groups);
+        let kept = after.map(Self::labels).collect::<std::collections::HashSet<_>>();
+        let all = &self.groups;
         for labels in before.map(Self::labels).filter(|labels| !kept.contains(labels)) {
             for counters in [&all.evaluations, &all.failures, &self.errors, &all.iterations, &all.missed] {
                 counters.remove(&labels);

@@ -352,7 +352,8 @@ impl Inner {
     }
 
     fn tidy(&self, keys: &[String]) {
-        let (mut queue, metrics) = (self.queue.lock(), &self.metrics.alerts);
+        let mut queue = self.queue.lock();
+        let metrics = &self.metrics.alerts;
         queue.set_readers(keys);
         let repeated = queue.repeat_held(now());
         // A hold begins when an Alertmanager takes the alert, also for the next process.
@@ -387,10 +388,13 @@ impl Inner {
     }
 
     async fn send_alerts(&self, set: &Set, base: &str) {
-        let (metrics, labels) = (&self.metrics.alerts, [("alertmanager", base.to_owned())]);
-        let (sent, errors) = (metrics.sent.get_or_create_owned(&labels), metrics.errors.get_or_create_owned(&labels));
+        let metrics = &self.metrics.alerts;
+        let labels = [("alertmanager", base.to_owned())];
+        let sent = metrics.sent.get_or_create_owned(&labels);
+        let errors = metrics.errors.get_or_create_owned(&labels);
         let key = set.key(base);
-        let (mut pushed, mut delay) = (self.pushed.subscribe(), RETRY_DELAYS.0);
+        let mut pushed = self.pushed.subscribe();
+        let mut delay = RETRY_DELAYS.0;
         loop {
             pushed.mark_unchanged();
             let (batch, until) = self.queue.lock().read(&key, MAX_BATCH, now());

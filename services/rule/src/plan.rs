@@ -115,7 +115,8 @@ pub(crate) fn plan(rules: &[(Circle, Option<Arc<Split>>)]) -> Vec<Option<Plan>> 
         let filters: &[Arc<Matcher>] = if unfiltered.contains(&key) { &[] } else { &selection.filters };
         families.entry((key.0, filters)).or_default().entry(key.1).or_default().push((place, selection));
     }
-    let (mut combined, mut gains) = (HashMap::new(), vec![false; rules.len()]);
+    let mut combined = HashMap::new();
+    let mut gains = vec![false; rules.len()];
     for ((_, filters), by_values) in families {
         for chunk in by_values.into_values().collect::<Vec<_>>().chunks(MAX_VALUES) {
             let (places, selections): (Vec<_>, Vec<_>) = chunk.iter().flatten().copied().unzip();
@@ -161,7 +162,8 @@ impl Plan {
             return Ok(parts.swap_remove(0));
         }
         let is_small = parts.iter().map(Vec::len).sum::<usize>() <= MAX_SERIES_IN_TASK;
-        let (engine, remainder) = (Arc::clone(engine), Arc::clone(&self.split.remainder));
+        let engine = Arc::clone(engine);
+        let remainder = Arc::clone(&self.split.remainder);
         // The splitter has limited the height of the remainder.
         let evaluate = move || engine.instant_in_place(&Placeholders(parts, t), &remainder, t);
         let answer = if is_small { evaluate() } else { farview_host::blocking(evaluate).await };

@@ -141,7 +141,8 @@ pub(crate) struct Servers {
 impl Servers {
     /// Starts to follow the names and files of `config`.
     pub(crate) fn start(mut config: ServersConfig, finder: &Finder, tasks: &TaskGroup) -> anyhow::Result<Self> {
-        let (fixed, scheme) = (config.targets()?, config.scheme().to_owned());
+        let fixed = config.targets()?;
+        let scheme = config.scheme().to_owned();
         let every = DiscoveryConfig::every(finder.interval);
         let discovery = Discovery::new(Arc::clone(&finder.lookup), every, Vitals::default(), finder.metrics.clone());
         let discovery = Arc::new(discovery);
@@ -150,7 +151,8 @@ impl Servers {
         if !patterns.is_empty() {
             let intervals = config.file_sd_configs.iter().filter_map(|sd| sd.refresh_interval).map(PromDuration::get);
             let poll = intervals.filter(|interval| !interval.is_zero()).min().unwrap_or(Duration::from_mins(5));
-            let (files, discovery) = (FileSd::watch(&patterns, poll)?, Arc::clone(&discovery));
+            let files = FileSd::watch(&patterns, poll)?;
+            let discovery = Arc::clone(&discovery);
             tasks.spawn("files with addresses", move |stop| async move {
                 let mut changes = files.watch();
                 loop {
@@ -197,7 +199,8 @@ mod tests {
             (" http://[::1] ", "http [::1]:80 "),
         ] {
             let config = ServersConfig::from_flag(text, 9093).unwrap();
-            let (target, path) = (&config.targets().unwrap()[0], config.path_prefix.as_deref().unwrap());
+            let target = &config.targets().unwrap()[0];
+            let path = config.path_prefix.as_deref().unwrap();
             assert_eq!(format!("{} {target} {path}", config.scheme()), expected);
         }
     }

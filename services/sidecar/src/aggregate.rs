@@ -21,7 +21,8 @@ impl PrometheusStore {
         request: &LeafRequest,
         simple: &SimpleAggregation,
     ) -> Option<SimpleAnswer> {
-        let (snapshot, range) = (self.ready().ok()?, simple.range());
+        let snapshot = self.ready().ok()?;
+        let range = simple.range();
         let reduced = self.reduce(&snapshot, &simple.matchers, range)?;
         let replica_labels = &request.settings.replica_labels;
         let is_replica = |name: &str| replica_labels.iter().any(|label| label == name);

@@ -51,7 +51,8 @@ fn siblings(
         dns_metrics: "farview_sidecar_siblings",
         ..Default::default()
     };
-    let (state, metrics) = (Arc::clone(&heartbeat.state), heartbeat.metrics.clone());
+    let state = Arc::clone(&heartbeat.state);
+    let metrics = heartbeat.metrics.clone();
     let own = LocalSidecar { state, metrics, readiness: process.readiness.clone(), instance_id };
     Ok(Some(Siblings { peers: siblings.follow(&config.as_ref().grpc, process)?, own }))
 }
@@ -89,8 +90,10 @@ fn upload(config: &Config, process: &Process, heartbeat: &Heartbeat) -> anyhow::
 
 /// Creates the timeline. It follows the data folder only if something uses the result.
 fn timeline(config: &Config, process: &Process, prometheus: &Prometheus, metrics: &Metrics) -> Arc<Timeline> {
-    let (flags, path) = (&config.store, config.upload.tsdb_path.clone());
-    let (interval, timeout) = (config.prometheus.config_interval.into(), config.prometheus.config_timeout.into());
+    let flags = &config.store;
+    let path = config.upload.tsdb_path.clone();
+    let interval = config.prometheus.config_interval.into();
+    let timeout = config.prometheus.config_timeout.into();
     let blocks = if flags.read_blocks { metrics.disk_blocks.clone() } else { Default::default() };
     let timeline = Timeline::new(prometheus.clone(), timeout, path, flags.fingerprints, blocks);
     if flags.fingerprints || flags.read_blocks || flags.leaf_concurrency > 0 {
@@ -206,8 +209,10 @@ impl farview_bootstrap::App for App {
             process.tasks.spawn("reloader", move |stop| reloader.run(stop));
         }
         let upload = upload(&config, &process, &heartbeat)?;
-        let (prometheus, state) = (heartbeat.prometheus.clone(), Arc::clone(&heartbeat.state));
-        let (folder, is_uploaded) = (config.upload.tsdb_path.clone(), upload.is_some());
+        let prometheus = heartbeat.prometheus.clone();
+        let state = Arc::clone(&heartbeat.state);
+        let folder = config.upload.tsdb_path.clone();
+        let is_uploaded = upload.is_some();
         PrometheusFacts { prometheus, state, folder, is_uploaded }.report_to(&process.facts);
         if let Some(upload) = upload {
             process.tasks.spawn("upload", move |stop| upload.run(stop));

@@ -21,7 +21,8 @@ pub(crate) async fn read(
     }
     let view = timeline.current().await;
     let border = Some(view.border()).filter(|border| range.mint < *border)?;
-    let (rest, range) = (TimeRange::new(border, range.maxt), TimeRange::new(range.mint, range.maxt.min(border - 1)));
+    let rest = TimeRange::new(border, range.maxt);
+    let range = TimeRange::new(range.mint, range.maxt.min(border - 1));
     let open = move || {
         let blocks = view.blocks_before(border).filter(|block| block.range.overlaps(range));
         blocks.map(|block| block.open()).collect::<anyhow::Result<Vec<_>>>()

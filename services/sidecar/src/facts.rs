@@ -103,7 +103,8 @@ impl PrometheusFacts {
         let asked = farview_facts::now();
         let (time, _): (Scalar, _) =
             prometheus.get("/api/v1/query", &[("query", "time()".to_owned())], TIMEOUT).await?;
-        let (time, answered) = ((time.result.0 * 1_000.0) as i64, farview_facts::now());
+        let time = (time.result.0 * 1_000.0) as i64;
+        let answered = farview_facts::now();
         let (labels, version, mut flags, out_of_order_window, metrics, (runtime, _), targets) = tokio::try_join!(
             prometheus.external_labels(TIMEOUT),
             prometheus.version(TIMEOUT),

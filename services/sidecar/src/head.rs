@@ -128,7 +128,9 @@ impl HeadCache {
                 return trimmed(series, range).ok();
             }
         }
-        let (this, name, matchers) = (Arc::clone(self), name.to_owned(), matchers.to_vec());
+        let this = Arc::clone(self);
+        let name = name.to_owned();
+        let matchers = matchers.to_vec();
         blocking(move || {
             let series = this.loaded.lock().as_mut()?.catch_up(&view).and_then(|table| {
                 table.request(&name)?;
@@ -142,7 +144,9 @@ impl HeadCache {
     /// Keeps the cache current until `stop` is cancelled.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) -> anyhow::Result<()> {
         let follow = async {
-            let (mut demand, mut next_load, mut backoff) = (Demand::new(), Instant::now(), POLL_INTERVAL);
+            let mut demand = Demand::new();
+            let mut next_load = Instant::now();
+            let mut backoff = POLL_INTERVAL;
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 let view = self.timeline.recent();
@@ -233,12 +237,13 @@ impl HeadCache {
     }
 
     async fn digest_of_prometheus(&self, name: &str, range: TimeRange) -> anyhow::Result<(usize, u64)> {
-        let (matchers, budget) =
-            (vec![Matcher::equal(METRIC_NAME, name)], Budget::root("--store.head-cache-size", self.max_bytes as u64));
+        let matchers = vec![Matcher::equal(METRIC_NAME, name)];
+        let budget = Budget::root("--store.head-cache-size", self.max_bytes as u64);
         let request = ReadRequest { matchers, range, hints: None, external: Labels::empty(), budget };
         let prometheus = self.prometheus.clone();
         let read = async move {
-            let (mut stream, mut sum) = (prometheus.remote_read(request).await?, (0, 0));
+            let mut stream = prometheus.remote_read(request).await?;
+            let mut sum = (0, 0);
             while let Some(series) = stream.next().await? {
                 sum = digest(&series, range, sum)?;
             }

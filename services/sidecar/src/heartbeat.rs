@@ -99,7 +99,8 @@ impl Heartbeat {
 
     /// Returns the restart after which Prometheus has not scraped yet. `is_back` tells that it has just become available.
     async fn follow_restart(&self, known: Option<Restart>, is_back: bool) -> Option<Restart> {
-        let (prometheus, timeout) = (&self.prometheus, self.config_timeout.min(READY_TIMEOUT));
+        let prometheus = &self.prometheus;
+        let timeout = self.config_timeout.min(READY_TIMEOUT);
         let unknown = |error: &anyhow::Error| tracing::warn!(%error, "cannot determine whether Prometheus has scraped");
         let restart =
             if is_back { Restart::find(prometheus, timeout).await.inspect_err(unknown).ok()? } else { known }?;

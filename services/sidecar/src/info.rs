@@ -53,7 +53,9 @@ impl SidecarInfo {
 #[async_trait]
 impl FingerprintSource for SidecarInfo {
     async fn fingerprints(&self, request: FingerprintsRequest) -> Result<Fingerprints, StoreError> {
-        let (snapshot, view, served) = (self.ready()?, self.timeline.current().await, self.served());
+        let snapshot = self.ready()?;
+        let view = self.timeline.current().await;
+        let served = self.served();
         let mut all = Fingerprints { data_version: version(&snapshot, &view), ..Fingerprints::default() };
         let mut add = |range: TimeRange, hash| {
             all.add(&request, &snapshot.external, Fingerprint::raw(range.intersect(served), hash));
@@ -77,7 +79,8 @@ impl FingerprintSource for SidecarInfo {
 #[async_trait]
 impl Info for SidecarInfo {
     async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
-        let (snapshot, view) = (self.ready()?, self.timeline.recent());
+        let snapshot = self.ready()?;
+        let view = self.timeline.recent();
         // The range has no end, because new samples keep arriving.
         let range = TimeRange::new(view.oldest(snapshot.mint), i64::MAX).intersect(self.served());
         let holding = || vec![Holding { labels: snapshot.external.clone(), extents: view.extents(range.mint) }];

@@ -48,7 +48,8 @@ impl Restart {
         let (runtime, _): (Json, _) = prometheus.get("/api/v1/status/runtimeinfo", &[], timeout).await?;
         let started = runtime["startTime"].as_str().unwrap_or_default().parse::<jiff::Timestamp>()?.as_millisecond();
         let last = last_scrape(prometheus, started, timeout).await?;
-        let (up, earlier) = ([Matcher::equal(METRIC_NAME, "up")], TimeRange::new(0, started));
+        let up = [Matcher::equal(METRIC_NAME, "up")];
+        let earlier = TimeRange::new(0, started);
         if last.is_none() && prometheus.series(&up, earlier, 1, timeout).await?.0.is_empty() {
             return Ok(None);
         }

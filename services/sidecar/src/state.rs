@@ -99,7 +99,9 @@ impl Snapshot {
     pub(crate) fn renamed_in(&self, range: TimeRange) -> impl Iterator<Item = String> {
         let touched = self.renamed.iter().filter(move |renamed| renamed.range.overlaps(range));
         touched.map(|Renamed { labels, range }| {
-            let (own, from, to) = (&self.external, rfc3339(range.mint), rfc3339(range.maxt));
+            let own = &self.external;
+            let from = rfc3339(range.mint);
+            let to = rfc3339(range.maxt);
             format!("blocks of this Prometheus from {from} to {to} have the external labels {labels} in the bucket, but {own} here: queries that sum over both count them twice")
         })
     }

@@ -147,7 +147,9 @@ impl PrometheusStore {
         let Some(reduced) = self.reduce(&snapshot, &request.matchers, request.range) else { return Ok(None) };
         let budget = self.budget.child("--store.limits.request-bytes", self.limits.request_bytes);
         let generation = snapshot.generation;
-        let (matchers, mut range, mut parts) = (with_selective_matcher(&reduced.matchers), reduced.range, Vec::new());
+        let matchers = with_selective_matcher(&reduced.matchers);
+        let mut range = reduced.range;
+        let mut parts = Vec::new();
         if self.timeline.lacks(&matchers).await {
             return Ok(Some(OpenResponse { parts, warnings: Vec::new(), generation }));
         }
@@ -187,7 +189,8 @@ impl PrometheusStore {
             self.metrics.head_cache_reads.inc();
             parts.push(SourceReader::new(Source::Listed { series: series.into_iter(), _held: Some(held) }, relabel()?));
         } else {
-            let (hints, external) = (request.hints.clone(), snapshot.external.clone());
+            let hints = request.hints.clone();
+            let external = snapshot.external.clone();
             let read = ReadRequest { matchers, range, hints, external, budget: Arc::clone(&budget) };
             parts.push(SourceReader::new(self.in_turn(self.read(read)).await?, relabel()?.expect_merged()));
         }

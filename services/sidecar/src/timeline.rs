@@ -108,7 +108,9 @@ impl Timeline {
     /// Keeps the view current until `stop` is cancelled. Prometheus confirms it at each `interval`.
     pub(crate) async fn run(self: Arc<Self>, interval: Duration, stop: CancellationToken) -> anyhow::Result<()> {
         let watch = async {
-            let (mut checked, mut backoff, mut late): (Option<Instant>, _, _) = (None, Duration::ZERO, None);
+            let mut checked: Option<Instant> = None;
+            let mut backoff: _ = Duration::ZERO;
+            let mut late: _ = None;
             loop {
                 let is_confirmed = self.with_folder(|folder| folder.is_confirmed()).await;
                 let pause = if is_confirmed { interval } else { backoff.min(interval) };
@@ -144,7 +146,8 @@ impl Timeline {
             let names = self.prometheus.label_values(METRIC_NAME, &[], TimeRange::ALL, self.timeout).await;
             metrics = names.ok().and_then(|(names, warnings)| warnings.is_empty().then_some(names));
         }
-        let (known, path) = (late.take(), before.path.join("wbl"));
+        let known = late.take();
+        let path = before.path.join("wbl");
         let read = blocking(move || LateLog::read(known, &path)).await;
         let read = read.inspect_err(|error| tracing::debug!(%error, "late samples have unknown times"));
         let oldest_late = read.as_ref().map_or(i64::MIN, |log| log.as_ref().map_or(i64::MAX, LateLog::oldest));

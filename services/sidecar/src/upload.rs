@@ -57,7 +57,8 @@ impl UploadChecks {
             return None;
         }
         let flag = |name: &str| flags.get(name).map_or("", String::as_str);
-        let (min, max) = (flag("storage.tsdb.min-block-duration"), flag("storage.tsdb.max-block-duration"));
+        let min = flag("storage.tsdb.min-block-duration");
+        let max = flag("storage.tsdb.max-block-duration");
         let state_file = Path::new(flag("storage.tsdb.path")).join(&self.state_file);
         if min == max && min != "2h" {
             tracing::warn!(

@@ -101,7 +101,8 @@ async fn select_returns_all_samples_sorted_with_external_labels() {
 fn write_histograms(folder: &Path) {
     let mut samples = Samples::default();
     for t in 0..300i64 {
-        let (time, count) = (START + t * 15_000, if t < 150 { t as f64 } else { t as f64 / 8.0 });
+        let time = START + t * 15_000;
+        let count = if t < 150 { t as f64 } else { t as f64 / 8.0 };
         if t >= 250 {
             samples.push(time, count);
             continue;
@@ -166,8 +167,8 @@ async fn chunks_with_unknown_encodings_are_requested_as_samples() {
         };
         let mut with_starts = 0;
         for ((labels, mut got), (_, wanted)) in got.into_iter().zip(&wanted) {
-            let (floats, histograms) =
-                (std::mem::take(&mut got.start_timestamps), std::mem::take(&mut got.histogram_start_timestamps));
+            let floats = std::mem::take(&mut got.start_timestamps);
+            let histograms = std::mem::take(&mut got.histogram_start_timestamps);
             assert!(got == *wanted, "{labels} has other samples with start timestamps");
             if !floats.is_empty() {
                 assert!(known(&floats, &got.timestamps) && known(&histograms, &got.histogram_timestamps), "{labels}");
@@ -555,10 +556,8 @@ async fn rejected_configuration_is_retried_while_the_last_valid_one_stays() {
             std::fs::write(&template, format!("global: {{external_labels: {{cluster: {cluster}}}}}\n")).unwrap();
         };
         write("b");
-        let (from, to) = (
-            format!("--reloader.config-file={}", template.display()),
-            format!("--reloader.config-envsubst-file={}", prometheus.config_file().display()),
-        );
+        let from = format!("--reloader.config-file={}", template.display());
+        let to = format!("--reloader.config-envsubst-file={}", prometheus.config_file().display());
         let flags = [from.as_str(), &to, "--reloader.watch-interval=200ms", "--reloader.retry-interval=200ms"];
         let sidecar = Stage::start(&prometheus.url(), &flags).await;
         let runs = async |cluster: &str| {

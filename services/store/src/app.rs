@@ -29,7 +29,8 @@ pub struct App {
 
 /// Creates what all blocks share: index headers, caches and the access to the bucket.
 pub(crate) fn access(config: &Config, process: &Process, bucket: &Bucket) -> anyhow::Result<Access> {
-    let (cache, limits) = (&config.cache, &config.limits);
+    let cache = &config.cache;
+    let limits = &config.limits;
     let header_folder = cache.keep_headers.then(|| cache.data_dir.clone());
     let header_memory = fit_memory("--store.index-header-memory", cache.header_memory.get(), 15);
     let header_metrics = process.registry.register(HeaderMetrics::register);
@@ -65,7 +66,8 @@ impl farview_bootstrap::App for App {
         let instance_id = ulid::Ulid::generate().to_string();
         let Membership { division, step_aside } = siblings::watch(&config, &process, bucket.name(), &instance_id)?;
         let (shards, siblings) = division.unzip();
-        let (blocks, status) = (Arc::new(ArcSwap::default()), Arc::new(ArcSwap::default()));
+        let blocks = Arc::new(ArcSwap::default());
+        let status = Arc::new(ArcSwap::default());
         let store =
             BucketStore::new(&config, &process, Arc::clone(&blocks), Arc::clone(&status), Arc::clone(&access.memory));
         let syncer = Syncer::new(&config, &process, access, &store, shards.clone())?;
@@ -82,7 +84,8 @@ impl farview_bootstrap::App for App {
         };
         facts::report_to(&process.facts, &bucket, Arc::clone(&status), store.limits.clone());
         needs::add_to(&step_aside, &bucket, Arc::clone(&blocks), Arc::clone(&status));
-        let (deletions, interval) = (store.deletions.clone(), config.bucket.deletions_interval.get());
+        let deletions = store.deletions.clone();
+        let interval = config.bucket.deletions_interval.get();
         let limits = LeafLimits {
             concurrency: config.limits.leaf_concurrency,
             budget: Arc::clone(&store.memory.budget),

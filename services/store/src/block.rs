@@ -124,7 +124,8 @@ impl Block {
             files.update(path.as_bytes());
             files.update(&size.to_be_bytes());
         }
-        let (stats, estimates) = (meta.index_stats(), access.estimates);
+        let stats = meta.index_stats();
+        let estimates = access.estimates;
         let Provenance { exempt, two_servers, incomplete, .. } = Provenance::of(&meta);
         let noun = if farview_block::inventory::provenance::is_rollup(&meta) { "roll-up" } else { "block" };
         let has_all_files = block.missing_file().is_none();
@@ -251,7 +252,8 @@ impl Block {
         source: Source,
     ) -> Result<Bytes, ReadError> {
         downloads::count(range.end - range.start)?;
-        let (size, key) = (self.size(file), self.key(file));
+        let size = self.size(file);
+        let key = self.key(file);
         let pieces = match purpose {
             Purpose::Chunks => self.access.chunks.as_ref(),
             Purpose::Series => self.access.cache.series(),

@@ -24,12 +24,15 @@ pub(crate) fn report_to(reporter: &Reporter, bucket: &Bucket, status: Arc<ArcSwa
     bucket.report_to(reporter, Rights::Read);
     let bucket = bucket.purpose(Purpose::Tools);
     reporter.add("the blocks and compactors of the bucket", move |inquiry| {
-        let (bucket, status, served) = (bucket.clone(), status.load_full(), limits.range());
+        let bucket = bucket.clone();
+        let status = status.load_full();
+        let served = limits.range();
         async move {
             if status.synced == 0 {
                 return;
             }
-            let (served, now) = (Range(served.mint, served.maxt), bucket.now());
+            let served = Range(served.mint, served.maxt);
+            let now = bucket.now();
             let streams = tokio::task::spawn_blocking(move || streams(&status, served, now)).await.unwrap_or_default();
             inquiry.own(|own| own.inventory = Some(Inventory { streams, compactors: Vec::new() }));
             match compactors(&bucket).await {
@@ -119,7 +122,8 @@ fn streams(status: &Status, served: Range, now: i64) -> Vec<Stream> {
 /// Compares each raw block with the earlier one that ends last. `blocks` are sorted by their start.
 fn oldest_overlap(blocks: &[&FetchedBlock]) -> Option<Overlap> {
     let mut raw = blocks.iter().filter(|block| block.meta.resolution() == 0);
-    let (mut earlier, mut overlaps) = (raw.next()?, Vec::new());
+    let mut earlier = raw.next()?;
+    let mut overlaps = Vec::new();
     for block in raw {
         let common = Range(block.meta.min_time, block.meta.max_time.min(earlier.meta.max_time));
         let is_shared = |source| earlier.meta.compaction.sources.contains(source);

@@ -102,7 +102,8 @@ impl Headers {
     pub(crate) fn retain(&self, ids: &BTreeSet<BlockId>) {
         for (id, _) in &self.loaded {
             if !ids.contains(&*id) {
-                let (loaded, id) = (self.loaded.clone(), *id);
+                let loaded = self.loaded.clone();
+                let id = *id;
                 tokio::spawn(async move { loaded.invalidate(&id).await });
             }
         }

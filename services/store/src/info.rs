@@ -43,7 +43,8 @@ impl Info for BucketInfo {
         self.early_sync.request(list_after, self.status.load().listed_until).await;
         // Read the slots first, so that the block set read afterwards has all their blocks.
         let mut shards = self.shards.as_ref().map(Shards::info);
-        let (status, set) = (self.status.load_full(), self.blocks.load_full());
+        let status = self.status.load_full();
+        let set = self.blocks.load_full();
         if status.synced == 0 {
             let why = status.listing_error.clone().unwrap_or_else(|| "the bucket has not been listed yet".to_owned());
             return Err(StoreError::new(ErrorKind::Unavailable, why).into());
@@ -117,7 +118,9 @@ impl FingerprintSource for BucketInfo {
     async fn fingerprints(&self, request: FingerprintsRequest) -> Result<Fingerprints, StoreError> {
         // Read the slots first, so that the block set read afterwards has all their blocks.
         let slots = self.shards.as_ref().map(|shards| shards.info().slots);
-        let (set, status, served) = (self.blocks.load_full(), self.status.load_full(), self.limits.range());
+        let set = self.blocks.load_full();
+        let status = self.status.load_full();
+        let served = self.limits.range();
         let unlisted = (status.synced == 0).then(|| "the bucket has not been listed yet".to_owned());
         if let Some(why) = unlisted.or_else(|| status.missing_since(request.range.mint).pop()) {
             return Err(StoreError::new(ErrorKind::Unavailable, why));

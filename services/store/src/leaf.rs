@@ -22,7 +22,8 @@ pub(crate) fn holdings(set: &BlockSet, slots: Option<Slots>, served: TimeRange) 
     let mut streams: BTreeMap<&Labels, Vec<Extent>> = BTreeMap::new();
     for block in set.blocks.values().filter(|block| is_in(block, slots) && block.range.overlaps(served)) {
         // Blocks are not cut to `served`, because a request returns whole chunks.
-        let (resolution, slot) = (block.resolution, slots.map_or(0, |_| block.slot));
+        let resolution = block.resolution;
+        let slot = slots.map_or(0, |_| block.slot);
         streams.entry(block.external.labels()).or_default().push(Extent {
             resolution,
             slot,
@@ -64,7 +65,8 @@ impl LeafStore for BucketStore {
 
     fn as_helper<'a>(&'a self, request: &'a LeafRequest) -> BoxFuture<'a, Option<Arc<dyn LeafStore>>> {
         Box::pin(async {
-            let (set, slots) = (self.all_blocks.load_full(), request.slots?);
+            let set = self.all_blocks.load_full();
+            let slots = request.slots?;
             (set.identities(slots, &self.limits.identity()) == request.slot_identities).then_some(())?;
             let range = TimeRange::new(request.fragment.start, request.fragment.end);
             let mut lacking = Vec::new();

@@ -99,7 +99,8 @@ fn router(pages: Pages) -> Router {
 
 /// Returns the data of Thanos' block viewer, and additionally the faults of blocks.
 async fn blocks(State(pages): State<Pages>) -> Json<Value> {
-    let (set, status) = (pages.blocks.load_full(), pages.status.load_full());
+    let set = pages.blocks.load_full();
+    let status = pages.status.load_full();
     let metas: Vec<Value> =
         set.blocks.values().map(|block| serde_json::to_value(block.meta.as_ref()).unwrap_or_default()).collect();
     let trouble: Vec<Value> = set
@@ -121,7 +122,8 @@ async fn blocks(State(pages): State<Pages>) -> Json<Value> {
 }
 
 async fn page(State(pages): State<Pages>, headers: HeaderMap) -> Response {
-    let (set, status) = (pages.blocks.load_full(), pages.status.load_full());
+    let set = pages.blocks.load_full();
+    let status = pages.status.load_full();
     let time = |millis: i64| {
         let text = jiff::Timestamp::from_millisecond(millis).map(|time| time.strftime("%Y-%m-%d %H:%M:%S").to_string());
         text.unwrap_or_else(|_| millis.to_string())

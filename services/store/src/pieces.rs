@@ -50,7 +50,8 @@ impl Pieces {
         source: Source,
         fetch: impl Fn(Range<u64>) -> F,
     ) -> Result<Bytes, ReadError> {
-        let (first, end) = (range.start / self.len, range.end.div_ceil(self.len));
+        let first = range.start / self.len;
+        let end = range.end.div_ceil(self.len);
         let key = |piece| Key { content, part: CachedItem::Piece { file, start: piece * self.len, len: self.len } };
         let mut pieces = match source {
             Source::CacheFirst => self.cache.get(&(first..end).map(key).collect::<Vec<_>>()).await,
@@ -130,7 +131,9 @@ mod tests {
             max_bytes in prop::sample::select(vec![0_u64, 500, 100_000]),
             ranges in prop::collection::vec((0_u64..200, 0_u64..120), 1..20),
         ) {
-            let (object, pieces, file) = (object(230), pieces(max_bytes, len), file(230));
+            let object = object(230);
+            let pieces = pieces(max_bytes, len);
+            let file = file(230);
             let fetched = Mutex::new(Vec::new());
             for (start, len) in ranges {
                 let range = start..(start + len).min(230);
@@ -149,7 +152,9 @@ mod tests {
 
     #[test]
     fn only_missing_pieces_are_fetched() {
-        let (object, pieces, file) = (object(100), pieces(100_000, 10), file(100));
+        let object = object(100);
+        let pieces = pieces(100_000, 10);
+        let file = file(100);
         let fetched = Mutex::new(Vec::new());
         let read = |range: Range<u64>, source| {
             let fetch = |range: Range<u64>| {
@@ -175,7 +180,8 @@ mod tests {
 
     #[tokio::test]
     async fn one_request_fills_only_half_of_the_index_cache() {
-        let (pieces, file) = (Pieces { read: Read::Series, ..pieces(99_000, 10_000) }, file(80_000));
+        let pieces = Pieces { read: Read::Series, ..pieces(99_000, 10_000) };
+        let file = file(80_000);
         for (first, expected) in [(0, 0..8), (0, 5..8), (6, 6..8), (6, 8..8)] {
             let fetched = Mutex::new(Vec::new());
             let fetch = |range: Range<u64>| {

@@ -42,7 +42,9 @@ fn join_until(wanted: &[Range<u64>], reads: usize) -> Vec<JoinedRead> {
 /// Returns the maximum gap to read over. Starting with the smallest, gaps are included as long as the overhead is small or there are more
 /// reads than `at_once`.
 fn widest_gap(wanted: &[Range<u64>], at_once: usize) -> u64 {
-    let (mut gaps, mut needed, mut end) = (Vec::new(), 0, None);
+    let mut gaps = Vec::new();
+    let mut needed = 0;
+    let mut end = None;
     for range in wanted {
         let before = end.unwrap_or(range.start);
         if range.start > before {
@@ -53,7 +55,9 @@ fn widest_gap(wanted: &[Range<u64>], at_once: usize) -> u64 {
     }
     gaps.sort_unstable();
     // Gaps that had to be included to avoid queueing do not count as overhead for the following ones.
-    let (mut overhead, mut forced, mut widest) = (0, 0, 0);
+    let mut overhead = 0;
+    let mut forced = 0;
+    let mut widest = 0;
     for (i, gap) in gaps.iter().enumerate() {
         overhead += gap;
         if overhead - forced > (needed + forced) / OVERHEAD_DIVISOR {

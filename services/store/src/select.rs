@@ -251,7 +251,8 @@ impl BucketStore {
 
     /// Applies the limits of a request for its time and its downloads.
     async fn within_limits<T>(&self, reading: impl Future<Output = T>) -> Result<T, StoreError> {
-        let (reading, timeout) = (Downloads::new(self.limits.downloaded).of(reading), self.limits.timeout);
+        let reading = Downloads::new(self.limits.downloaded).of(reading);
+        let timeout = self.limits.timeout;
         tokio::time::timeout(timeout, reading).await.map_err(|_| timeout_error(timeout))
     }
 

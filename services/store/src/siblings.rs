@@ -46,7 +46,8 @@ pub(crate) fn watch(config: &Config, process: &Process, bucket: &str, instance_i
     let name = flags.name.clone().unwrap_or_else(|| format!("{host}:{port}"));
     // Stores with different block selections must not divide the blocks among each other, so the selection is part of the group's identity.
     let selection = config.bucket.selector.read()?.map(|text| text.expose().to_owned()).unwrap_or_default();
-    let (min_time, max_time) = (&config.bucket.min_time, &config.bucket.max_time);
+    let min_time = &config.bucket.min_time;
+    let max_time = &config.bucket.max_time;
     let same = format!("{bucket} {min_time:?} {max_time:?} {} {selection}", flags.replicas);
     let group = format!("1-{:016x}", xxhash_rust::xxh64::xxh64(same.as_bytes(), 0));
     let shards = is_divided.then(|| {
@@ -55,7 +56,8 @@ pub(crate) fn watch(config: &Config, process: &Process, bucket: &str, instance_i
         let member = Member { group, name, replicas: flags.replicas, hold: flags.hold.into(), zone: String::new() };
         Shards::with_replica_labels(member, flags.replica_labels.clone())
     });
-    let (dns_servers, dns_metrics) = (flags.dns_servers.clone(), "farview_store_siblings");
+    let dns_servers = flags.dns_servers.clone();
+    let dns_metrics = "farview_store_siblings";
     let peers = farview_siblings::Siblings { services, dns_servers, dns_metrics, ..Default::default() }
         .follow(grpc, process)?;
     let step_aside =

@@ -107,12 +107,14 @@ impl Syncer {
         store: &BucketStore,
         shards: Option<Shards>,
     ) -> anyhow::Result<Self> {
-        let (flags, cache) = (&config.bucket, &config.cache);
+        let flags = &config.bucket;
+        let cache = &config.cache;
         let rules: Vec<RelabelConfig> = flags.selector.parse()?.unwrap_or_default();
         only_choose(&rules).with_context(|| flags.selector.origin())?;
         let latch = process.readiness.latch("bucket");
         latch.close("the bucket has not been listed yet");
-        let (bucket, folder) = (access.bucket.purpose(Purpose::Sync), cache.data_dir.join("meta-syncer"));
+        let bucket = access.bucket.purpose(Purpose::Sync);
+        let folder = cache.data_dir.join("meta-syncer");
         Ok(Self {
             fetcher: MetaFetcher::new(bucket, Some(folder), flags.meta_concurrency),
             rollups: Rollups::new(config, &access, RELIST_DELAY),
@@ -334,7 +336,8 @@ impl Syncer {
         let count = self.vanished.len();
         let vanished: Arc<str> = format!("{count} blocks {VANISHED}").into();
         filter::by_relabelling_like(&mut blocks, &mut excluded, &self.selection.rules, &inventory.blocks.blocks);
-        let (now, delay) = (self.access.bucket.now(), self.selection.consistency_delay);
+        let now = self.access.bucket.now();
+        let delay = self.selection.consistency_delay;
         let assessed = inventory.assess_served_rollups();
         let rolled_up = assessed.iter().flat_map(|rollup| &rollup.streams);
         let rolled_up = rolled_up.map(|(labels, times)| farview_storeapi::TsdbInfo {
@@ -364,7 +367,8 @@ impl Syncer {
         let slots = self.shards.as_ref().map_or(Some(Slots::ALL), |shards| *shards.held().borrow()).unwrap_or_default();
         let schemes = self.shards.as_ref().map(Shards::schemes).unwrap_or_default();
         let slots_of = |block: &FetchedBlock| {
-            let (external, mint) = (block.meta.external_labels(), block.meta.range().mint);
+            let external = block.meta.external_labels();
+            let mint = block.meta.range().mint;
             (schemes.slot(external.labels(), mint), schemes.other_slots(external.labels(), mint))
         };
         let of_all_slots = blocks.clone();
@@ -374,7 +378,8 @@ impl Syncer {
         });
         let others = blocks.iter().map(|(id, block)| (*id, slots_of(block).1));
         let other_slots = others.filter(|(_, others)| !others.is_empty()).collect();
-        let (before, all_before) = (self.blocks.load(), self.all_blocks.load());
+        let before = self.blocks.load();
+        let all_before = self.all_blocks.load();
         let of_rollups = assessed.iter().flat_map(|rollup| rollup.streams.keys());
         let of_blocks = inventory.blocks.blocks.values().map(|block| farview_block::lineage::labels(&block.meta));
         let streams = BTreeSet::from_iter(of_blocks.chain(of_rollups)).into_iter().map(Labels::from_pairs).collect();
@@ -384,7 +389,8 @@ impl Syncer {
             is_selected.then(|| slots_of(block).0)
         });
         let rollups = all_rollups.iter().filter(|one| slots.contains(one.block.slot)).cloned().collect();
-        let (mut all, mut served) = (BTreeMap::new(), BTreeMap::new());
+        let mut all = BTreeMap::new();
+        let mut served = BTreeMap::new();
         for (id, block) in &of_all_slots {
             let known = all_before.blocks.get(id).filter(|known| {
                 known.meta == block.meta
@@ -509,10 +515,12 @@ mod tests {
 
     /// Returns a store for the bucket in `dir`, with the clock of the test.
     fn store(dir: &Path, flags: &[&str]) -> (BucketStore, Syncer) {
-        let (data, process) = (format!("--data-dir={}/data", dir.display()), Process::for_test("store"));
+        let data = format!("--data-dir={}/data", dir.display());
+        let process = Process::for_test("store");
         let own = [&data, "--objstore.config={type: FILESYSTEM, config: {directory: unused}}"];
         let config = farview_config::load::<Config>([&own, flags].concat(), |_| None).unwrap().config;
-        let (started, now) = (Instant::now(), unix_millis(farview_host::now()));
+        let started = Instant::now();
+        let now = unix_millis(farview_host::now());
         let bucket =
             BucketConfig::folder(dir.join("bucket")).create(process.registry.register(BucketMetrics::register));
         let bucket = bucket.unwrap().with_time(move || now + started.elapsed().as_millis() as i64);

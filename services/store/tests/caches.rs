@@ -79,8 +79,10 @@ impl World {
 
 #[tokio::test]
 async fn memcached_servers_are_found_by_dns_and_shared_by_stores() {
-    let (world, dns) = (World::new().await, DnsServer::start().await.unwrap());
-    let (mut one, two) = (CacheServer::memcached().await.unwrap(), CacheServer::memcached().await.unwrap());
+    let world = World::new().await;
+    let dns = DnsServer::start().await.unwrap();
+    let mut one = CacheServer::memcached().await.unwrap();
+    let two = CacheServer::memcached().await.unwrap();
     let ports = [("one.test.", one.address().port()), ("two.test.", two.address().port())];
     dns.set_srv("_cache._tcp.memcached.test.", ports);
     ports.iter().for_each(|(name, _)| dns.set_a(name, [Ipv4Addr::LOCALHOST]));
@@ -103,7 +105,8 @@ async fn memcached_servers_are_found_by_dns_and_shared_by_stores() {
 
 #[tokio::test]
 async fn memcached_cluster_is_discovered_from_its_configuration_endpoint() {
-    let (world, memcached) = (World::new().await, CacheServer::memcached().await.unwrap());
+    let world = World::new().await;
+    let memcached = CacheServer::memcached().await.unwrap();
     // Only hosted clusters have such an endpoint, so it is simulated.
     let endpoint = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = endpoint.local_addr().unwrap();
@@ -125,7 +128,8 @@ async fn memcached_cluster_is_discovered_from_its_configuration_endpoint() {
 
 #[tokio::test]
 async fn redis_works_with_password_tls_and_sentinel() {
-    let (world, dir) = (World::new().await, tempfile::tempdir().unwrap());
+    let world = World::new().await;
+    let dir = tempfile::tempdir().unwrap();
     let authority = Authority::new().unwrap();
     let identity = authority.issue("cache.test").unwrap();
     let write = |name: &str, text: &str| -> PathBuf {
@@ -133,9 +137,13 @@ async fn redis_works_with_password_tls_and_sentinel() {
         std::fs::write(&path, text).unwrap();
         path
     };
-    let (ca, cert, key) = (write("ca", &authority.pem()), write("cert", &identity.cert), write("key", &identity.key));
+    let ca = write("ca", &authority.pem());
+    let cert = write("cert", &identity.cert);
+    let key = write("key", &identity.key);
     let path = |path: &Path| path.display().to_string();
-    let (ca, cert, key) = (path(&ca), path(&cert), path(&key));
+    let ca = path(&ca);
+    let cert = path(&cert);
+    let key = path(&key);
     let args = ["--requirepass", "secret", "--tls-cert-file", &cert, "--tls-key-file", &key, "--tls-ca-cert-file", &ca];
     let secured = CacheServer::redis(&args).await.unwrap();
     let tls = format!("{{ca_file: {ca}, cert_file: {cert}, key_file: {key}, server_name: cache.test}}");
@@ -155,7 +163,8 @@ async fn redis_works_with_password_tls_and_sentinel() {
 
 #[tokio::test]
 async fn redis_cluster_is_discovered_from_some_of_its_servers() {
-    let (world, dir) = (World::new().await, tempfile::tempdir().unwrap());
+    let world = World::new().await;
+    let dir = tempfile::tempdir().unwrap();
     let cluster = CacheServer::redis_cluster(3, dir.path()).await.unwrap();
     let named: Vec<String> = cluster[1..].iter().map(|server| server.address().to_string()).collect();
     for (prefix, addr) in [("one:", &named[0]), ("some:", &named.join(","))] {
@@ -166,7 +175,8 @@ async fn redis_cluster_is_discovered_from_some_of_its_servers() {
 #[tokio::test]
 async fn unavailable_slow_or_emptied_cache_does_not_affect_responses() {
     let world = World::new().await;
-    let (mut memcached, mut redis) = (CacheServer::memcached().await.unwrap(), CacheServer::redis(&[]).await.unwrap());
+    let mut memcached = CacheServer::memcached().await.unwrap();
+    let mut redis = CacheServer::redis(&[]).await.unwrap();
     let breaker = "set_async_circuit_breaker_config: {enabled: true, consecutive_failures: 1, open_duration: 100ms}";
     let of_memcached = format!("{{addresses: ['{}'], timeout: 200ms, {breaker}}}", memcached.address());
     let of_redis = format!("{{addr: '{}', dial_timeout: 200ms, read_timeout: 200ms, {breaker}}}", redis.address());
@@ -216,7 +226,8 @@ async fn invalid_server() -> std::net::SocketAddr {
 
 #[tokio::test]
 async fn invalid_responses_of_a_cache_are_ignored() {
-    let (world, invalid_server) = (World::new().await, invalid_server().await);
+    let world = World::new().await;
+    let invalid_server = invalid_server().await;
     let breaker = "set_async_circuit_breaker_config: {enabled: true, consecutive_failures: 1000000}";
     for config in [
         format!("{{type: MEMCACHED, config: {{addresses: ['{invalid_server}'], timeout: 100ms, {breaker}}}}}"),
@@ -233,7 +244,8 @@ async fn invalid_responses_of_a_cache_are_ignored() {
 
 #[tokio::test]
 async fn disk_cache_survives_a_restart_and_corrupt_entries_are_replaced() {
-    let (world, dir) = (World::new().await, tempfile::tempdir().unwrap());
+    let world = World::new().await;
+    let dir = tempfile::tempdir().unwrap();
     let config = |name: &str| {
         format!("{{type: DISK, config: {{directory: {}, max_size: 8MB}}}}", dir.path().join(name).display())
     };

@@ -40,7 +40,8 @@ fn swap_labels(index: &Path, pair: [usize; 2]) {
         [content[ends[1]..ends[3]].to_vec(), content[1..ends[1]].to_vec()].concat()
     };
     let [one, two] = pair.map(|number| places[number].clone());
-    let (of_one, of_two) = (labels(&bytes[one.clone()]), labels(&bytes[two.clone()]));
+    let of_one = labels(&bytes[one.clone()]);
+    let of_two = labels(&bytes[two.clone()]);
     assert_eq!(of_one.len(), of_two.len());
     for (place, labels) in [(one, of_two), (two, of_one)] {
         bytes[place.start + 1..place.start + 1 + labels.len()].copy_from_slice(&labels);

@@ -380,7 +380,8 @@ async fn flapping_listing_unloads_no_blocks() {
 async fn vanished_blocks_are_reported_until_they_are_back() {
     let root = tempfile::tempdir().unwrap();
     bucket(root.path(), 5);
-    let (folder, away) = (root.path().join("bucket"), root.path().join("away"));
+    let folder = root.path().join("bucket");
+    let away = root.path().join("away");
     let flags = ["--sync-block-duration=100ms"];
     let stage = Stage::start(&directory(&folder), &flags).await;
     let truth = content(stage.select(&everything()).await.unwrap().series);
@@ -605,9 +606,11 @@ async fn new_blocks_take_few_requests_and_known_ones_none() {
     let listings = || 2.0 * stage.metric("thanos_blocks_meta_syncs_total");
     let cost = server.requests() as f64 - listings() - 2.0;
     assert!(cost <= 9.0, "{cost} requests for three blocks");
-    let (before, requests) = (listings(), server.requests() as f64);
+    let before = listings();
+    let requests = server.requests() as f64;
     until("there were five more listings", async || listings() >= before + 10.0).await;
-    let (more, listed) = (server.requests() as f64 - requests, listings() - before);
+    let more = server.requests() as f64 - requests;
+    let listed = listings() - before;
     assert!(more <= listed + 2.0, "{more} requests for {listed} listings without anything new");
     // After a restart, no block is read again.
     let data = stage.into_data().await;

@@ -61,7 +61,8 @@ async fn compare(stage: &Stage, folder: &Path) -> usize {
                 let answer = stage.select(&request).await.unwrap();
                 assert!(answer.warnings.is_empty(), "{name}: {:?}", answer.warnings);
                 assert!(answer.series.is_sorted_by(|a, b| a.labels < b.labels), "{name}");
-                let (found, expected) = (canonical(answer.series), canonical(expected));
+                let found = canonical(answer.series);
+                let expected = canonical(expected);
                 let names = |all: &BTreeMap<String, Vec<String>>| all.keys().cloned().collect::<Vec<_>>();
                 assert_eq!(names(&found), names(&expected), "{name}");
                 for (labels, chunks) in expected {
@@ -78,7 +79,8 @@ async fn compare(stage: &Stage, folder: &Path) -> usize {
                 let found = stage.info().await;
                 assert_eq!(found.label_sets, expected.label_sets, "{name}");
                 assert_eq!(found.component, expected.component);
-                let (found, expected) = (found.store.unwrap(), expected.store.unwrap());
+                let found = found.store.unwrap();
+                let expected = expected.store.unwrap();
                 assert_eq!(found.supports_sharding, expected.supports_sharding);
                 assert_eq!(found.supports_without_replica_labels, expected.supports_without_replica_labels);
                 let labels = |info: &farview_storeapi::StoreInfo| -> Vec<_> {

@@ -101,7 +101,9 @@ async fn within<T>(timeout: PromDuration, work: impl Future<Output = anyhow::Res
 /// Formats a duration in ms as Go does, for example `2h0m0s`.
 fn span(millis: i64) -> String {
     let (sign, rest) = if millis < 0 { ("-", millis.unsigned_abs()) } else { ("", millis.unsigned_abs()) };
-    let (hours, minutes, part) = (rest / 3_600_000, rest / 60_000 % 60, rest % 60_000);
+    let hours = rest / 3_600_000;
+    let minutes = rest / 60_000 % 60;
+    let part = rest % 60_000;
     let seconds = match part % 1_000 {
         0 => (part / 1_000).to_string(),
         _ => format!("{}.{}", part / 1_000, format!("{:03}", part % 1_000).trim_end_matches('0')),

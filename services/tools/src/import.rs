@@ -359,7 +359,8 @@ impl Import {
 impl Tool for Import {
     async fn run(self, out: &mut dyn Write) -> anyhow::Result<bool> {
         std::fs::create_dir_all(&self.scratch).with_context(|| format!("--data-dir={}", self.scratch.display()))?;
-        let (matchers, external) = (parse_selector(&self.selector)?, Labels::from_pairs(self.labels.clone()));
+        let matchers = parse_selector(&self.selector)?;
+        let external = Labels::from_pairs(self.labels.clone());
         let bucket = self.bucket.create()?;
         let backfiller = Backfiller::start(bucket.clone(), external.clone(), "import").await?;
         let now = bucket.now();

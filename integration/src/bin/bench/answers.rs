@@ -36,7 +36,8 @@ impl Points {
             let value = pair[1].as_str()?.parse().ok().filter(|value: &f64| value.is_finite())?;
             Some(((pair[0].as_f64()? * 1e3).round() as i64, value))
         };
-        let (result, mut all) = (&json["data"]["result"], Self::default());
+        let result = &json["data"]["result"];
+        let mut all = Self::default();
         if json["data"]["resultType"] == "scalar" {
             all.0.insert(Labels::empty(), point(result).into_iter().collect());
         }
@@ -58,7 +59,9 @@ impl Points {
     /// Returns the greater of two shares: the sum of all deviations in the sum of all values of `self`, and the points that only one
     /// answer has in all points.
     pub(crate) fn difference(&self, other: &Self) -> f64 {
-        let (mut deviation, mut sum, mut common) = (0.0, 0.0, 0);
+        let mut deviation = 0.0;
+        let mut sum = 0.0;
+        let mut common = 0;
         for (labels, points) in &self.0 {
             let Some(others) = other.0.get(labels) else { continue };
             for (value, theirs) in points.iter().filter_map(|(t, value)| Some((value, others.get(t)?))) {

@@ -70,7 +70,8 @@ impl Replica {
         let recorded = self.recorded.iter().filter_map(move |all| {
             let part = all.timestamps.partition_point(|t| *t < range.mint)
                 ..all.timestamps.partition_point(|t| *t <= range.maxt);
-            let (timestamps, values) = (all.timestamps[part.clone()].to_vec(), all.values[part].to_vec());
+            let timestamps = all.timestamps[part.clone()].to_vec();
+            let values = all.values[part].to_vec();
             (!values.is_empty()).then(|| Series {
                 labels: all.labels.clone(),
                 timestamps,
@@ -84,7 +85,8 @@ impl Replica {
     /// Writes blocks of two hours into `folder`, and returns their paths in the order of time.
     pub(crate) async fn write_blocks(&self, folder: &Path, range: TimeRange) -> anyhow::Result<Vec<PathBuf>> {
         let write = async |window| {
-            let (this, folder) = (self.clone(), folder.to_owned());
+            let this = self.clone();
+            let folder = folder.to_owned();
             let task = tokio::task::spawn_blocking(move || {
                 let labels = [SERVER, ("replica", &this.number.to_string())];
                 // Generic functions are compiled into this program, which is not optimised.
@@ -104,7 +106,8 @@ impl Replica {
     /// Sends the floats in `range` by remote write. Each request has up to `window` ms of its series, which is much faster than the
     /// requests of a real sender.
     async fn load(&self, url: &str, range: TimeRange, window: i64, at_a_time: usize) -> anyhow::Result<()> {
-        let (this, (sender, mut requests)) = (self.clone(), tokio::sync::mpsc::channel(2));
+        let this = self.clone();
+        let (sender, mut requests) = tokio::sync::mpsc::channel(2);
         let encoder = tokio::task::spawn_blocking(move || {
             for window in windows(range, window) {
                 for request in batches(this.series(window).filter(|series| series.histograms.is_empty())) {
@@ -147,7 +150,8 @@ impl Replica {
 /// Encodes series as requests of a limited size.
 pub(crate) fn batches(mut series: impl Iterator<Item = Series>) -> impl Iterator<Item = Request> {
     std::iter::from_fn(move || {
-        let (mut batch, mut samples) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut samples = 0;
         while samples < BATCH
             && batch.len() < MAX_SERIES
             && let Some(one) = series.next()

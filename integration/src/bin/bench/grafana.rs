@@ -133,7 +133,8 @@ impl Dashboard {
                 let least = [target, panel].iter().find_map(|it| interval(&self.fill(text(&it["interval"]), 0, 0)));
                 let scrape = least.unwrap_or(self.scrape);
                 let step = rounded.max(scrape) * target["intervalFactor"].as_i64().unwrap_or(1).max(1);
-                let (query, step) = (self.fill(text(&target["expr"]), step, scrape), 1_000 * step);
+                let query = self.fill(text(&target["expr"]), step, scrape);
+                let step = 1_000 * step;
                 if target["instant"] == true {
                     all.push(Request::instant(&query, end));
                 }

@@ -46,7 +46,8 @@ impl Load {
         let stat = std::fs::read_to_string("/proc/stat")?;
         // The fields are user, nice, system, idle, iowait, irq, softirq and steal.
         let ticks = stat.split_whitespace().skip(1).take(8).map(str::parse).collect::<Result<Vec<f64>, _>>()?;
-        let (all, idle) = (ticks.iter().sum::<f64>() * usage::TICK, (ticks[3] + ticks[4]) * usage::TICK);
+        let all = ticks.iter().sum::<f64>() * usage::TICK;
+        let idle = (ticks[3] + ticks[4]) * usage::TICK;
         Ok(Self { all, foreign: all - idle - usage::cpu_with_children()? })
     }
 

@@ -100,7 +100,8 @@ struct Run {
 
 /// Runs one benchmark, and prints its table.
 async fn measure(run: &Run, name: Name, commit: &str) -> anyhow::Result<()> {
-    let (dir, load) = (tempfile::tempdir_in(&run.shared)?, Load::start()?);
+    let dir = tempfile::tempdir_in(&run.shared)?;
+    let load = Load::start()?;
     let table = name.measure(run, dir.path()).await?;
     let busy = load
         .foreign_share()?
@@ -113,7 +114,8 @@ async fn measure(run: &Run, name: Name, commit: &str) -> anyhow::Result<()> {
 async fn run(args: Args) -> anyhow::Result<()> {
     ensure!(Path::new(manual::PATH).is_file(), "{} is missing: run `./justw bench` in the repository", manual::PATH);
     let machine = machine::describe(&args)?;
-    let (builds, commit) = (builds::all(&args)?, builds::describe(&args));
+    let builds = builds::all(&args)?;
+    let commit = builds::describe(&args);
     std::fs::create_dir_all(FOLDER)?;
     let shared = tempfile::Builder::new().prefix("data-").tempdir_in(std::path::absolute(FOLDER)?)?;
     let run = Run { size: Size::of(&args), args, builds, shared: shared.path().to_owned() };

@@ -10,7 +10,8 @@ pub(crate) fn replace(name: &str, text: &str) -> anyhow::Result<()> {
 }
 
 fn replaced(page: &str, name: &str, text: &str) -> anyhow::Result<String> {
-    let (begin, end) = (format!("<!--bench:{name}-->"), format!("<!--/bench:{name}-->"));
+    let begin = format!("<!--bench:{name}-->");
+    let end = format!("<!--/bench:{name}-->");
     let (before, rest) = page.split_once(&begin).with_context(|| format!("{PATH} lacks {begin}"))?;
     let (_, after) = rest.split_once(&end).with_context(|| format!("{PATH} lacks {end}"))?;
     Ok(format!("{before}{begin}\n\n{text}\n\n{end}{after}"))

@@ -62,7 +62,8 @@ pub(crate) fn over_hours(mesh: Mesh, range: TimeRange) -> Vec<Question> {
 pub(crate) async fn same_samples(reference: &Subject, other: &Subject, range: TimeRange) -> anyhow::Result<()> {
     let query = format!("sum(sum_over_time({REQUESTS}[{}s]))", (range.maxt + 1 - range.mint) / 1_000 + 1);
     let request = Request::instant(&query, range.maxt + 1);
-    let (expected, found) = (reference.ask(&request).await?, other.ask(&request).await?);
+    let expected = reference.ask(&request).await?;
+    let found = other.ask(&request).await?;
     expected.compare(&found, ROUNDING).map(drop).with_context(|| other.describe(&request))
 }
 
@@ -76,8 +77,9 @@ pub(crate) async fn measure(
     for subject in subjects {
         usage::idle(&subject.pids).await?;
     }
-    let (mut table, mut differences, mut of_p99) =
-        (Table::new(subjects.iter().map(|it| it.column.clone())), vec![], None);
+    let mut table = Table::new(subjects.iter().map(|it| it.column.clone()));
+    let mut differences = vec![];
+    let mut of_p99 = None;
     for question in questions {
         let (figures, found) = measure_one(run, subjects, question).await?;
         table.row(question.label, figures.iter().map(|[cpu, ..]| *cpu));
@@ -114,7 +116,9 @@ async fn compare(
     subjects: &[Subject],
     question: &Question,
 ) -> anyhow::Result<(Vec<Option<[f64; 3]>>, Vec<f64>)> {
-    let (mut known, mut differences, mut reference) = (Vec::new(), Vec::new(), None::<Points>);
+    let mut known = Vec::new();
+    let mut differences = Vec::new();
+    let mut reference = None::<Points>;
     for subject in subjects {
         if question.reads_native_histograms && !subject.has_native_histograms {
             known.push(Some([f64::NAN; 3]));
@@ -139,10 +143,13 @@ async fn compare(
 /// seconds, and the peak memory in MiB.
 async fn cost(subject: &Subject, request: &Request, least_cpu: f64) -> anyhow::Result<(Vec<u8>, [f64; 3])> {
     usage::reset_peak_memory(&subject.pids)?;
-    let (before, began, mut times) = (usage::cpu(&subject.pids)?, Instant::now(), 0.0);
+    let before = usage::cpu(&subject.pids)?;
+    let began = Instant::now();
+    let mut times = 0.0;
     loop {
         let body = subject.send(request).await?;
-        let (took, used) = (began.elapsed().as_secs_f64(), usage::cpu(&subject.pids)? - before);
+        let took = began.elapsed().as_secs_f64();
+        let used = usage::cpu(&subject.pids)? - before;
         let text = || String::from_utf8_lossy(&body);
         ensure!(body.starts_with(br#"{"status":"success""#), "{}: {:.500}", subject.describe(request), text());
         times += 1.0;

@@ -18,8 +18,9 @@ pub(crate) async fn series(run: &Run, dir: &Path, mesh: Mesh, range: TimeRange) 
     let config = json!({"storage": {"tsdb": {"out_of_order_time_window": "7d"}}});
     let prometheus = Prometheus::start(run, dir, 0, &blocks, config).await?;
     let subject = Subject::new(Column::peer("Prometheus"), [&prometheus.process]);
-    let (mut waiting, mut all, mut known) =
-        (rule_files::recordings(&rule_files::groups(run)?), vec![], BTreeSet::new());
+    let mut waiting = rule_files::recordings(&rule_files::groups(run)?);
+    let mut all = vec![];
+    let mut known = BTreeSet::new();
     // A rule without results may read those of a later rule, so it is tried again.
     loop {
         let count = waiting.len();
@@ -31,7 +32,8 @@ pub(crate) async fn series(run: &Run, dir: &Path, mesh: Mesh, range: TimeRange) 
             }
             let first = all.len();
             for (labels, points) in answer.0 {
-                let (labels, (timestamps, values)) = (labels.with(&rule.labels), points.into_iter().unzip());
+                let labels = labels.with(&rule.labels);
+                let (timestamps, values) = points.into_iter().unzip();
                 if known.insert(labels.clone()) {
                     all.push(Series { labels, timestamps, values, histograms: Vec::new() });
                 }

@@ -79,7 +79,8 @@ pub(crate) async fn query_and_ruler(
     query_flags: &[&str],
     ruler_flags: &[String],
 ) -> anyhow::Result<[Farview; 2]> {
-    let (http, data) = (free()?, folder(dir, "results")?);
+    let http = free()?;
+    let data = folder(dir, "results")?;
     let own =
         [format!("--query={http}"), format!("--data-dir={}", data.display()), "--label=ruler=\"global\"".to_owned()];
     let ruler = service(build, dir, "rule", &[&own, ruler_flags].concat()).await?;
@@ -121,8 +122,10 @@ impl Prometheus {
         blocks: &[PathBuf],
         mut config: Value,
     ) -> anyhow::Result<Self> {
-        let (dir, address) = (folder(dir, "prometheus")?, free()?);
-        let (data, file) = (dir.join("data"), dir.join("prometheus.yml"));
+        let dir = folder(dir, "prometheus")?;
+        let address = free()?;
+        let data = dir.join("data");
+        let file = dir.join("prometheus.yml");
         blocks.iter().try_for_each(|block| farview_integration::blocks::link(block, &data))?;
         config["global"]["external_labels"] = json!({SERVER.0: SERVER.1, "replica": replica.to_string()});
         std::fs::write(&file, config.to_string())?;
@@ -142,7 +145,8 @@ impl Prometheus {
 
 /// Starts VictoriaMetrics without its cache for answers.
 pub(crate) async fn victoria(run: &Run, dir: &Path) -> anyhow::Result<Farview> {
-    let (dir, address) = (folder(dir, "victoria")?, free()?);
+    let dir = folder(dir, "victoria")?;
+    let address = free()?;
     let flags = vec![
         format!("-httpListenAddr={address}"),
         format!("-storageDataPath={}", dir.join("data").display()),

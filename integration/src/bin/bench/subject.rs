@@ -58,7 +58,8 @@ impl Subject {
     /// The first process gets the requests.
     pub(crate) fn new<'a>(column: Column, processes: impl IntoIterator<Item = &'a Farview>) -> Self {
         let processes: Vec<_> = processes.into_iter().collect();
-        let (url, pids) = (processes[0].url(), processes.iter().filter_map(|process| process.pid()).collect());
+        let url = processes[0].url();
+        let pids = processes.iter().filter_map(|process| process.pid()).collect();
         Self {
             column,
             url,

@@ -41,7 +41,8 @@ pub(crate) fn cpu_of_ended_children() -> anyhow::Result<f64> {
 pub(crate) fn cpu_with_children() -> anyhow::Result<f64> {
     // A child that ends meanwhile would be counted twice or not at all.
     loop {
-        let (own, running) = (stat(std::process::id())?, children().map(|child| child.own).sum::<f64>());
+        let own = stat(std::process::id())?;
+        let running = children().map(|child| child.own).sum::<f64>();
         if own.of_ended_children == cpu_of_ended_children()? {
             return Ok(own.own + own.of_ended_children + running);
         }

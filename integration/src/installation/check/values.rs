@@ -39,7 +39,8 @@ fn matrix(answer: &Answer) -> anyhow::Result<BTreeMap<Labels, Vec<(i64, f64)>>> 
 
 /// Checks the history of the clusters with Prometheus servers.
 pub(super) async fn history(installation: &Installation) -> anyhow::Result<()> {
-    let (global, history) = (installation.global(), installation.history);
+    let global = installation.global();
+    let history = installation.history;
     // The last day is partly in the bucket, and partly in Prometheus.
     let last_day = TimeRange::new(history.maxt - DAY + 1, history.maxt).intersect(history);
     let mut count = 0;
@@ -54,7 +55,8 @@ pub(super) async fn history(installation: &Installation) -> anyhow::Result<()> {
     }
     let mut read = Vec::new();
     for (resolution, tolerance) in TOLERANCES {
-        let (mut error, mut samples) = (0.0_f64, 0);
+        let mut error = 0.0_f64;
+        let mut samples = 0;
         for (cluster, mesh) in SCRAPED {
             let (own, count) = daily_requests(global, cluster, mesh, history, resolution).await?;
             (error, samples) = (error.max(own), samples + count);
@@ -112,8 +114,10 @@ async fn daily_requests(
 ) -> anyhow::Result<(f64, u64)> {
     // Roll-ups cannot answer a matcher on the value of a detail label.
     let pods = if resolution == ROLLUPS { "" } else { ", pod!='none'" };
-    let (query, start) = (format!("sum(increase({REQUESTS}{{cluster='{cluster}'{pods}}}[1d]))"), history.mint + DAY);
-    let (from, until) = (seconds(start), seconds(history.maxt));
+    let query = format!("sum(increase({REQUESTS}{{cluster='{cluster}'{pods}}}[1d]))");
+    let start = history.mint + DAY;
+    let from = seconds(start);
+    let until = seconds(history.maxt);
     let times = [("start", &*from), ("end", &until), ("step", "1d")];
     let params = [&times[..], &[("query", &query), ("stats", "all"), ("max_source_resolution", resolution)]].concat();
     // On a busy machine, a store may exceed a timeout while it loads the blocks. The answer then says so.
@@ -143,7 +147,8 @@ async fn daily_requests(
 
 /// Checks the samples that Prometheus servers and agents have scraped since the start, including native histograms.
 pub(super) async fn present(installation: &Installation) -> anyhow::Result<()> {
-    let (global, since) = (installation.global(), installation.history.maxt);
+    let global = installation.global();
+    let since = installation.history.maxt;
     let scraped = SCRAPED.map(|(name, mesh)| (format!("cluster='{name}'"), mesh));
     let mut count = 0;
     for (matcher, mesh) in scraped.into_iter().chain(TENANTS.map(|(name, mesh)| (format!("tenant_id='{name}'"), mesh)))

@@ -25,7 +25,8 @@ impl History {
     fn new(raw: i64, five_minutes: i64, seed: u64) -> Self {
         let retention =
             Retention::new(Periods { raw, five_minutes, one_hour: 0, rollups: 0 }, Vec::new(), true).unwrap();
-        let (rules, random) = (Rules { retention, ..Rules::default() }, StdRng::seed_from_u64(seed));
+        let rules = Rules { retention, ..Rules::default() };
+        let random = StdRng::seed_from_u64(seed);
         Self { blocks: Vec::new(), uploaded: BTreeSet::new(), rules, last_id: 1_000_000, random }
     }
 
@@ -47,7 +48,8 @@ impl History {
             assert_eq!(self.uploaded.difference(&held).next(), None, "lost on day {}", now / DAY);
             let planner = planner(&groups, &self.rules, now);
             let plans = groups.keys().flat_map(|key| [planner.compactions(key).plans, planner.downsamplings(key)]);
-            let (plans, expired): (Vec<Plan>, _) = (plans.flatten().collect(), planner.expiry().expired);
+            let plans: Vec<Plan> = plans.flatten().collect();
+            let expired: _ = planner.expiry().expired;
             if plans.is_empty() && expired.is_empty() {
                 return;
             }
@@ -123,10 +125,12 @@ fn everything_reaches_1h_despite_outages_marks_replicas_and_late_samples() {
         let mut history = History::new(raw * DAY, five_minutes * DAY, seed);
         history.rules.replica_labels.extend((seed % 3 == 0).then(|| "replica".to_owned()));
         let mut random = StdRng::seed_from_u64(seed);
-        let (hours, mut outage_until) = (*[8, 18, 54].choose(&mut random).unwrap(), 0);
+        let hours = *[8, 18, 54].choose(&mut random).unwrap();
+        let mut outage_until = 0;
         for number in random.random_range(0..20)..random.random_range(30..70) {
             let mut block = nth(number, hours);
-            let (start, now) = (block.meta.min_time, block.meta.max_time);
+            let start = block.meta.min_time;
+            let now = block.meta.max_time;
             if random.random_ratio(1, 20) {
                 let mark = Object { key: String::new(), size: 1, modified: 1, tag: None };
                 Arc::make_mut(&mut block.objects).no_compact_mark = Some(mark.into());

@@ -101,7 +101,8 @@ fn replicas_are_merged_when_all_have_newer_blocks() {
         };
         (0..5).map(block).collect::<Vec<_>>()
     };
-    let (a, b) = (replica("a", 0), replica("b", 100));
+    let a = replica("a", 0);
+    let b = replica("b", 100);
     let all: Vec<_> = a.iter().chain(&b).cloned().collect();
     assert_eq!(plans(&all, &rules, 10 * HOUR), [ids([0, 100, 1, 101, 2, 102, 3, 103])]);
     let late: Vec<_> = a.iter().chain(&b[..4]).cloned().collect();

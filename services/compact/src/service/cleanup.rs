@@ -125,7 +125,8 @@ impl Service {
 
     /// Ends the time for cancelling those requests for which only the deletion of the old blocks remains.
     async fn make_final(&self, listings: &mut Listings) -> anyhow::Result<()> {
-        let (blocks, now) = (&self.blocks, listings.rollups.time);
+        let blocks = &self.blocks;
+        let now = listings.rollups.time;
         let marked_until = listings.blocks.time.saturating_sub(blocks.pace.delete_delay);
         for request in listings.due() {
             if listings.inventory.deletions.outcome(&request).is_none()
@@ -142,7 +143,9 @@ impl Service {
     async fn finish_deletions(&self) -> anyhow::Result<usize> {
         let mut finished = 0;
         let listings = self.list().await?;
-        let (bucket, open, now) = (&self.blocks.worker.bucket, &listings.inventory.deletions, listings.rollups.time);
+        let bucket = &self.blocks.worker.bucket;
+        let open = &listings.inventory.deletions;
+        let now = listings.rollups.time;
         for request in listings.due().iter().filter(|request| open.outcome(request) == Some(Outcome::Final)) {
             if remaining(bucket, request, &listings.inventory, now, i64::MIN).await?.is_empty() {
                 request.finish(bucket, Outcome::Final).await?;

@@ -82,7 +82,8 @@ impl SimulatedBucket {
     }
 
     fn lost(key: &str) -> BucketError {
-        let (bucket, reason) = ("simulation".to_owned(), "the answer was lost".to_owned());
+        let bucket = "simulation".to_owned();
+        let reason = "the answer was lost".to_owned();
         BucketError::Failed { bucket, operation: "request", key: key.to_owned(), reason }
     }
 

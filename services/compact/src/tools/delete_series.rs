@@ -77,7 +77,8 @@ impl Tool for DeleteSeries {
     async fn run(self, out: &mut dyn Write) -> anyhow::Result<bool> {
         let metrics = BucketMetrics::register(&mut Registry::default());
         let bucket = BucketConfig::read_required(&self.objstore)?.open(metrics)?.purpose(Purpose::Tools);
-        let (open, what) = (deletions::read(&bucket, OPEN, &[]).await?, self.what);
+        let open = deletions::read(&bucket, OPEN, &[]).await?;
+        let what = self.what;
         let now = bucket.now();
         if let Some(id) = what.cancel {
             cancel_deletion(&bucket, id).await?;
@@ -122,8 +123,8 @@ impl Tool for DeleteSeries {
 }
 
 fn title(request: &Request) -> String {
-    let (range, matchers) =
-        (request.deletion.range, request.deletion.matchers.iter().map(Matcher::to_string).collect::<Vec<_>>());
+    let range = request.deletion.range;
+    let matchers = request.deletion.matchers.iter().map(Matcher::to_string).collect::<Vec<_>>();
     let selector = if matchers.is_empty() { String::new() } else { format!(" {{{}}}", matchers.join(", ")) };
     let start = if range.mint > 0 { format!(" from {}", rfc3339_seconds(range.mint)) } else { String::new() };
     format!("{}{selector}{start} until {}", request.id, rfc3339_seconds(range.maxt))
@@ -131,7 +132,8 @@ fn title(request: &Request) -> String {
 
 /// Prints the status. Returns `false` if an object is not a request.
 async fn status(bucket: &Bucket, open: &Listed, out: &mut dyn Write) -> anyhow::Result<bool> {
-    let (finished, now) = (deletions::read(bucket, FINISHED, &[]).await?, bucket.now());
+    let finished = deletions::read(bucket, FINISHED, &[]).await?;
+    let now = bucket.now();
     let problems = [&open.problems[..], &finished.problems].concat();
     problems.iter().try_for_each(|problem| writeln!(out, "{problem}"))?;
     if open.requests.is_empty() && finished.requests.is_empty() {

@@ -84,7 +84,8 @@ impl App for Downsample {
             downsamplings: flags.concurrency,
             ..Settings::default()
         };
-        let (metrics, stop) = (process.registry.register(Metrics::register), process.tasks.token());
+        let metrics = process.registry.register(Metrics::register);
+        let stop = process.tasks.token();
         let compactor = compactor(&config.source, bucket, settings, metrics, stop)?;
         let http = HttpServer::bind(&config.service.http, Router::new(), &process).await?;
         let servers = Servers::new(process, &config.service, http, None);

@@ -99,7 +99,8 @@ impl Tool for Retention {
         unrolled.extend(needed_for_rollups(&inventory));
         let found = view.planner(&compactor.rules).expiry().keep_until_rolled_up(&unrolled, view.time);
         let delay = self.marking.consistency_delay.as_millis();
-        let (is_done, dry) = (!self.marking.dry_run, if self.marking.dry_run { "would be " } else { "" });
+        let is_done = !self.marking.dry_run;
+        let dry = if self.marking.dry_run { "would be " } else { "" };
         let mut count = 0;
         for block in &found.expired {
             if block.is_fresh(view.time, delay) {
@@ -135,7 +136,8 @@ fn unrolled(inventory: &Inventory, view: &View, rules: &Rules) -> BTreeSet<Block
         rollup.streams.keys().for_each(|stream| done.entry(stream).or_default().add(rollup.block.meta.range()));
     }
     let retention = rules.retention.of_rollups();
-    let (blocks, mut needed) = (view.fetched.blocks.values().map(|block| &*block.meta), BTreeMap::<_, TimeSet>::new());
+    let blocks = view.fetched.blocks.values().map(|block| &*block.meta);
+    let mut needed = BTreeMap::<_, TimeSet>::new();
     for meta in blocks.clone().filter(|_| !all.is_empty()) {
         let missing = done.get(labels(meta)).cloned().unwrap_or_default().outside(meta.range());
         let is_kept =

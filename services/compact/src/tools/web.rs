@@ -74,11 +74,14 @@ impl App for Web {
 
     async fn build(config: Config, process: Process) -> anyhow::Result<Self> {
         let bucket = config.source.open(process.registry.register(BucketMetrics::register))?;
-        let (metrics, stop) = (process.registry.register(Metrics::register), process.tasks.token());
+        let metrics = process.registry.register(Metrics::register);
+        let stop = process.tasks.token();
         let bucket = bucket.purpose(Purpose::Tools);
         let compactor = compactor(&config.source, bucket, Settings::default(), metrics, stop)?;
-        let (flags, compactor) = (&config.web, Arc::new(compactor));
-        let (refresh, timeout) = (flags.refresh.into(), flags.timeout.into());
+        let flags = &config.web;
+        let compactor = Arc::new(compactor);
+        let refresh = flags.refresh.into();
+        let timeout = flags.timeout.into();
         let api = Api {
             compactor: Arc::clone(&compactor),
             label: flags.label.clone(),

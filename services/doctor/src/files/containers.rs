@@ -167,7 +167,8 @@ fn check_files<S: Services>(
     words: &[String],
     service: &mut Service,
 ) -> Option<String> {
-    let (mut bucket, inline) = (None, prometheus::flags(words));
+    let mut bucket = None;
+    let inline = prometheus::flags(words);
     for flag in service.explicit.clone() {
         let Some(format) = Format::of_flag(&flag) else { continue };
         let is_path =
@@ -214,13 +215,14 @@ fn beside(
     let container = pod.containers().find(|one| image(one).0 == "prometheus" || one["name"] == "prometheus")?;
     let own = pod.environment(container);
     let flags = prometheus::flags(&words(container, &own));
-    let (listens, url) = (port(&flags["web.listen-address"])?, service.flag("prometheus.url").to_owned());
+    let listens = port(&flags["web.listen-address"])?;
+    let url = service.flag("prometheus.url").to_owned();
     service.ports.push(("--web.listen-address of Prometheus".to_owned(), listens));
     if ["//localhost", "//127.0.0.1"].iter().any(|host| url.contains(host)) && port(&url) != Some(listens) {
         return Some(Err(format!("it listens on port {listens}")));
     }
-    let (template, is_rendered) =
-        (service.flag("reloader.config-file"), !service.flag("reloader.config-envsubst-file").is_empty());
+    let template = service.flag("reloader.config-file");
+    let is_rendered = !service.flag("reloader.config-envsubst-file").is_empty();
     let files = if is_rendered { pod.files(sidecar, template) } else { pod.files(container, &flags["config.file"]) };
     let read = |(origin, text): (String, String)| {
         let text = if is_rendered { expand_env(&text, &origin, |name| environment.get(name))? } else { text };
@@ -299,7 +301,8 @@ fn check_secrets<S: Services>(manifests: &Manifests, object: &Value, service: &m
 
 /// Returns the sidecars that the Prometheus Operator creates for an object of the kind `Prometheus`.
 fn operated<'a, S: Services>(manifests: &Manifests, object: &Value) -> Vec<Container<'a>> {
-    let (spec, name) = (&object["spec"], format!("{}/{}", namespace(object), text(&object["metadata"]["name"])));
+    let spec = &object["spec"];
+    let name = format!("{}/{}", namespace(object), text(&object["metadata"]["name"]));
     let is_uploaded =
         ["objectStorageConfig", "objectStorageConfigFile"].iter().any(|key| !spec["thanos"][key].is_null());
     let replicas = (0..spec["replicas"].as_u64().unwrap_or(1).min(2)).filter(|_| spec["thanos"].is_object());
@@ -329,7 +332,8 @@ fn operated<'a, S: Services>(manifests: &Manifests, object: &Value) -> Vec<Conta
             is_uploaded,
             ..Prometheus::default()
         };
-        let (component, host) = ("sidecar".to_owned(), format!("in pod {number} of Prometheus {name}"));
+        let component = "sidecar".to_owned();
+        let host = format!("in pod {number} of Prometheus {name}");
         let mut service = Service {
             process: id.clone(),
             id,

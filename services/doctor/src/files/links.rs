@@ -36,8 +36,8 @@ fn query(manifests: &Manifests, own: &Container<'_>, all: &[Container<'_>]) -> Q
     for (text, is_group) in targets {
         let Ok(target) = text.parse::<Target>() else { continue };
         let mut parts = target.host().split('.').filter(|part| !part.starts_with('_'));
-        let (name, within) =
-            (parts.next().unwrap_or_default(), parts.next().filter(|part| !part.is_empty()).unwrap_or(pod.namespace));
+        let name = parts.next().unwrap_or_default();
+        let within = parts.next().filter(|part| !part.is_empty()).unwrap_or(pod.namespace);
         let service =
             manifests.of_kind("Service").find(|one| one["metadata"]["name"] == name && namespace(one) == within);
         // The name may belong to another cluster.

@@ -75,7 +75,8 @@ impl Manifests {
                 Some("CronJob") => &object["spec"]["jobTemplate"]["spec"]["template"],
                 _ => &object["spec"]["template"],
             };
-            let (kind, name) = (text(&object["kind"]), text(&object["metadata"]["name"]));
+            let kind = text(&object["kind"]);
+            let name = text(&object["metadata"]["name"]);
             let replicas =
                 if kind == "DaemonSet" { REPLICAS } else { object["spec"]["replicas"].as_u64().unwrap_or(1) };
             (0..replicas.min(REPLICAS)).filter(|_| template["spec"]["containers"].is_array()).map(move |number| Pod {
@@ -145,7 +146,8 @@ impl<'a> Pod<'a> {
                 .extend(found.into_iter().flatten().map(|(name, value)| (text(&source["prefix"]) + &name, value)));
         }
         for variable in items(&container["env"]) {
-            let (name, from) = (text(&variable["name"]), &variable["valueFrom"]);
+            let name = text(&variable["name"]);
+            let from = &variable["valueFrom"];
             let key = |kind, reference: &'static str| {
                 data(kind, &from[reference]["name"])?.remove(from[reference]["key"].as_str()?)
             };
@@ -185,7 +187,8 @@ impl<'a> Pod<'a> {
             Value::Null => ("Secret", &volume["secret"], &volume["secret"]["secretName"]),
             source => ("ConfigMap", source, &source["name"]),
         };
-        let (pattern, renamed) = (within.to_string_lossy(), items(&source["items"]));
+        let pattern = within.to_string_lossy();
+        let renamed = items(&source["items"]);
         let is_wanted = |file: &str| match pattern.split_once('*') {
             Some((start, end)) => file.starts_with(start) && file.ends_with(end),
             None => Path::new(file).starts_with(&*pattern),

@@ -141,7 +141,8 @@ fn ask(matches: &ArgMatches, query: &str, url: &str) -> anyhow::Result<Printed> 
         let list = answer[name].as_array().into_iter().flatten();
         list.filter_map(Json::as_str).map(str::to_owned).collect()
     };
-    let (warnings, infos) = (texts("warnings"), texts("infos"));
+    let warnings = texts("warnings");
+    let infos = texts("infos");
     Ok(Printed { warnings, infos, data: answer["data"].take() })
 }
 

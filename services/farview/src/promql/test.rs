@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 /// Runs the files, and returns whether all cases have passed.
 pub(super) fn run(files: &[&PathBuf], out: &mut dyn Write) -> io::Result<bool> {
     let engine = Engine::new(EngineOptions { workers: 1, parse: parse::Options::all(), ..EngineOptions::default() })?;
-    let (mut passed, mut total) = (0, 0);
+    let mut passed = 0;
+    let mut total = 0;
     for path in files {
         let score = if is_rule_test(path) {
             let report = unit_test::run_file(path, &engine);

@@ -63,7 +63,9 @@ impl Counts {
     fn json(&self, is_compared: bool, limit: usize) -> Json {
         let entry =
             |name, value, [count, before]: Both| Entry { name, value, count, before: is_compared.then_some(before) };
-        let (mut metrics, mut labels, mut pairs) = (Vec::new(), Vec::new(), Vec::new());
+        let mut metrics = Vec::new();
+        let mut labels = Vec::new();
+        let mut pairs = Vec::new();
         for (name, values) in &self.pairs {
             let distinct = [0, 1].map(|time| values.values().filter(|both| both[time] > 0).count() as u64);
             labels.push(entry(name.as_str(), "", distinct));

@@ -68,7 +68,8 @@ impl Collector {
             let partial_response = run.partial_response;
             call(endpoint, FederatedClient { channel, tenant, partial_response, slots: slots(endpoint), options })
         };
-        let (send, Fanout { endpoints, calls, .. }) = (&send, &*self.fanout);
+        let send = &send;
+        let Fanout { endpoints, calls, .. } = &*self.fanout;
         let all = matching.chosen.iter().map(|endpoint| async move {
             Ok(calls.to(std::slice::from_ref(endpoint), run, Kind::Answer).send(send).await?.0)
         });

@@ -104,14 +104,16 @@ async fn examine(inquiry: &Inquiry, id: String, endpoints: &Endpoints) {
         .filter(|all| all.len() <= MAX_BALANCER_ADDRESSES)
         .flatten()
         .collect();
-    let (request, few) = (&request, &few);
+    let request = &request;
+    let few = &few;
     let names: Vec<TargetStatus> = targets.into_iter().filter(|status| status.target.is_dynamic()).collect();
     let names = stream::iter(names).for_each_concurrent(CONCURRENCY, |status| async move {
         let name = look_up(endpoints, status).await;
         inquiry.own(|own| own.query.get_or_insert_default().names.push(name));
     });
     let all = stream::iter(endpoints.all()).for_each_concurrent(CONCURRENCY, |endpoint| async move {
-        let (mut facts, address) = (describe(endpoints, &endpoint), endpoint.peer.address());
+        let mut facts = describe(endpoints, &endpoint);
+        let address = endpoint.peer.address();
         let protocol = async {
             let problem = facts.problem.as_ref()?;
             let protocol = timeout_at(deadline, endpoints.dialer.protocol(endpoint.peer.route())).await.ok()?;
@@ -144,7 +146,8 @@ async fn examine(inquiry: &Inquiry, id: String, endpoints: &Endpoints) {
 }
 
 async fn look_up(endpoints: &Endpoints, status: TargetStatus) -> Name {
-    let (target, texts) = (&status.target, |all: &[Address]| all.iter().map(ToString::to_string).collect());
+    let target = &status.target;
+    let texts = |all: &[Address]| all.iter().map(ToString::to_string).collect();
     let answer = match farview_discovery::resolve(&*endpoints.lookup, target).await {
         Answer::Found { records, .. } => facts::Answer::Found(texts(&records)),
         Answer::Absent => facts::Answer::Absent,
@@ -199,8 +202,8 @@ async fn try_reading(endpoint: &Endpoint) -> Option<Result<u64, String>> {
     let range = TimeRange::new(end.saturating_sub(TRIAL_RANGE), end);
     let request = SelectRequest { limit: 1, ..SelectRequest::new(range, vec![Matcher::equal(METRIC_NAME, "up")]) };
     let read = async {
-        let (mut frames, mut count) =
-            (StoreClient::new(live.channel.clone()).select(&request, &CallOptions::default()).await?, 0);
+        let mut frames = StoreClient::new(live.channel.clone()).select(&request, &CallOptions::default()).await?;
+        let mut count = 0;
         while let Some(decoded) = frames.next().await.transpose()? {
             if let Frame::Series(series) = decoded.frame {
                 count += series.len() as u64;
@@ -243,7 +246,8 @@ async fn ask(endpoints: &Endpoints, endpoint: &Endpoint, request: &Request) -> a
         None => endpoints.dialer.open(endpoint.peer.route()).await?,
     };
     let mut client = tonic::client::Grpc::new(channel).max_decoding_message_size(MAX_REPORT_BYTES);
-    let (path, asked) = (http::uri::PathAndQuery::from_static(FactsMethod::PATH), farview_facts::now());
+    let path = http::uri::PathAndQuery::from_static(FactsMethod::PATH);
+    let asked = farview_facts::now();
     let request = tonic::Request::new(serde_json::to_string(request)?);
     let response = client.unary(request, path, ProstCodec::<String, String>::default()).await?;
     let answered = farview_facts::now();

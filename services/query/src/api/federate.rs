@@ -37,10 +37,11 @@ pub(crate) async fn federate(
     if selectors.is_empty() {
         return Err(ApiError::new(ErrorKind::Invalid, "no match[] parameter provided"));
     }
-    let (now, lookback) = (unix_millis(farview_host::now()), api.engine.engine.options().lookback_delta);
+    let now = unix_millis(farview_host::now());
+    let lookback = api.engine.engine.options().lookback_delta;
     let raw = Raw::start(api, &params, lookback).await?;
-    let (mut memory, mut metrics) =
-        (raw.run.budget.reserve(0).map_err(StoreError::from)?, BTreeMap::<String, Family>::new());
+    let mut memory = raw.run.budget.reserve(0).map_err(StoreError::from)?;
+    let mut metrics = BTreeMap::<String, Family>::new();
     for matchers in selectors {
         let mut selected = raw.select(matchers, TimeRange::new(now - lookback + 1, now), 0)?;
         while let Some(batch) =

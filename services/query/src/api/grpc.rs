@@ -50,7 +50,8 @@ pub(crate) struct Grpc {
 
 /// Returns a server with all gRPC APIs.
 pub(crate) fn server(grpc: Arc<Grpc>) -> GrpcServerBuilder {
-    let (services, federated) = (Services(Arc::clone(&grpc)), FederatedServer::new(grpc.clone()));
+    let services = Services(Arc::clone(&grpc));
+    let federated = FederatedServer::new(grpc.clone());
     GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
         .add_service(JsonServer(LedgerMethod(Arc::clone(&grpc.endpoints))))
         .add_service(fingerprints::server(Arc::<Grpc>::clone(&grpc)))
@@ -134,7 +135,8 @@ impl Store for Grpc {
         let run = self.run(request.partial_response, &request.tenant)?;
         self.check_tenant(&run, &[&request.matchers])?;
         let (mut answer, frames) = AnswerWriter::new(&request, self.limits);
-        let (shard, takes_infos) = (request.shard.take(), request.takes_infos);
+        let shard = request.shard.take();
+        let takes_infos = request.takes_infos;
         // Shards are filtered here, because some stores do not support them. The limit applies to the filtered series.
         if shard.is_some() {
             request.limit = 0;
@@ -187,7 +189,8 @@ impl Grpc {
         let run = self.run(request.partial_response, &request.tenant)?;
         self.check_tenant(&run, &[&request.matchers])?;
         let _cancel = run.cancelled.clone().drop_guard();
-        let (limit, takes_infos) = (request.limit, request.takes_infos);
+        let limit = request.limit;
+        let takes_infos = request.takes_infos;
         let mut values = self.engine.fanout.labels(&run, request).await?;
         if limit > 0 {
             values.truncate(limit);

@@ -41,7 +41,8 @@ async fn list(api: &Api, params: &Params, label: Option<&str>, limit: usize) -> 
         }
         selectors.push(Vec::new());
     }
-    let (range, attempts) = (range(api, params)?, api.settings.labels);
+    let range = range(api, params)?;
+    let attempts = api.settings.labels;
     let run = params.run_with(&api.settings, attempts.partial_response, api.engine.budget())?;
     // Lists of labels have the replica labels unless the request has deduplication parameters: dashboards offer them as variables.
     let told = ["dedup", "replicaLabels[]", "replicaLabels"].iter().any(|name| params.get(name).is_some());

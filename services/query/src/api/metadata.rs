@@ -70,7 +70,8 @@ pub(super) async fn rules(State(api): State<Arc<Api>>, params: Params) -> Result
         Some(other) => return Err(ApiError::parameter("type", format_args!("not supported value {other:?}"))),
     };
     let list = |name: &str| params.all(name).map(str::to_owned).collect::<Vec<_>>();
-    let (selectors, page) = (params.selectors("match[]")?, Page::of(&params)?);
+    let selectors = params.selectors("match[]")?;
+    let page = Page::of(&params)?;
     let with_alerts = !params.switch("exclude_alerts", false)?;
     let run = api.list_run(&params, api.settings.partial_lists.rules)?;
     let filter = RuleFilter {

@@ -76,7 +76,8 @@ pub(super) async fn live_notifications(
     params: Params,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, ApiError> {
     let tenant = params.tenant(&api.settings)?;
-    let (changes, ready) = (api.endpoints.changes(), api.readiness.subscribe());
+    let changes = api.endpoints.changes();
+    let ready = api.readiness.subscribe();
     let begun = (api, changes, ready, Vec::new(), true);
     let events = stream::unfold(begun, move |(api, mut changes, mut ready, sent, first)| {
         let tenant = tenant.clone();

@@ -121,7 +121,8 @@ fn time_of(params: &Params) -> Result<i64, ApiError> {
 
 /// Returns start, end and step of a range query, ms.
 fn range_of(api: &Api, params: &Params) -> Result<(i64, i64, i64), ApiError> {
-    let (start, end) = (required_time(params, "start")?, required_time(params, "end")?);
+    let start = required_time(params, "start")?;
+    let end = required_time(params, "end")?;
     if end < start {
         return Err(ApiError::parameter("end", "end timestamp must not be before start time"));
     }
@@ -185,7 +186,8 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, resolutions:
         request.attached = request.attached.iter().cloned().chain(results).collect();
     }
     let bypass = bypass.or((!request.attached.is_empty()).then_some("a ruler has attached series"));
-    let (began, mut retries) = (Instant::now(), Retries::new(attempts.retries));
+    let began = Instant::now();
+    let mut retries = Retries::new(attempts.retries);
     let may_be_coarser = is_resolution_open(params) && api.settings.request_downsampled;
     let mut expired = BTreeSet::new();
     let (Evaluated { mut value, memory, notes, annotations, coarser, details }, status) = loop {

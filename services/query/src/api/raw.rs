@@ -43,7 +43,8 @@ impl Raw {
         range: TimeRange,
         limit: usize,
     ) -> Result<Selected, StoreError> {
-        let (run, engine) = (&self.run, &self.api.engine);
+        let run = &self.run;
+        let engine = &self.api.engine;
         let request = SelectRequest {
             partial_response: run.partial_response,
             without_replica_labels: run.replica_labels.clone(),
@@ -72,9 +73,12 @@ impl Selected {
             return Err(StoreError::new(ErrorKind::Execution, text));
         }
         let Some(batch) = batch else { return Ok(None) };
-        let (reader, range) = (self.reader, self.range);
+        let reader = self.reader;
+        let range = self.range;
         let decode = move || {
-            let (_held, mut samples, mut all) = (batch.held, Samples::default(), Vec::new());
+            let _held = batch.held;
+            let mut samples = Samples::default();
+            let mut all = Vec::new();
             for ChunkSeries { labels, chunks } in batch.series {
                 samples.clear();
                 reader

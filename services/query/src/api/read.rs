@@ -138,7 +138,8 @@ async fn whole(raw: &Raw, queries: Vec<Query>) -> Result<Body, StoreError> {
     let mut response = Vec::new();
     let mut held = raw.run.budget.reserve(0)?;
     for (matchers, range) in queries {
-        let (mut selected, mut result) = (raw.select(matchers, range, 0)?, Vec::new());
+        let mut selected = raw.select(matchers, range, 0)?;
+        let mut result = Vec::new();
         loop {
             let budget = Arc::clone(&raw.run.budget);
             let encode = move |labels, samples: &Samples| {

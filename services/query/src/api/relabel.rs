@@ -99,7 +99,8 @@ mod tests {
     fn rules_that_double_a_label_are_refused() {
         let text =
             |copies| format!("- &rule {{source_labels: [a, a], target_label: a}}\n{}", "- *rule\n".repeat(copies));
-        let (labels, doubling) = (BTreeMap::from([("a".to_owned(), "x".to_owned())]), rules(&text(40)).ok().unwrap());
+        let labels = BTreeMap::from([("a".to_owned(), "x".to_owned())]);
+        let doubling = rules(&text(40)).ok().unwrap();
         assert!(
             apply(&labels, &doubling, &mut memory(1 << 20)).unwrap_err().message.contains("--query.max-query-bytes")
         );

@@ -37,7 +37,8 @@ pub(super) async fn runtime_info(State(api): State<Arc<Api>>) -> Response {
 
 /// Returns the age of the oldest data that an endpoint announces, in whole days. Kiali offers no longer ranges than this.
 fn retention(api: &Api) -> String {
-    let (endpoints, now) = (api.endpoints.all(), unix_millis(farview_host::now()));
+    let endpoints = api.endpoints.all();
+    let now = unix_millis(farview_host::now());
     let stores = endpoints.iter().filter_map(|endpoint| endpoint.info.as_ref()?.store.as_ref());
     let starts = stores.flat_map(|store| store.tsdbs.iter().map(|tsdb| tsdb.range.mint.max(store.range.mint)));
     let oldest = starts.filter(|start| (1..=now).contains(start)).min();
@@ -46,7 +47,8 @@ fn retention(api: &Api) -> String {
 
 /// Returns the most common interval of some series `up`, in seconds.
 async fn scrape_interval(api: Arc<Api>, params: &Params) -> Option<i64> {
-    let (now, span) = (unix_millis(farview_host::now()), 900_000);
+    let now = unix_millis(farview_host::now());
+    let span = 900_000;
     let raw = Raw::start(api, params, span).await.ok()?;
     let mut selected =
         raw.select(vec![Matcher::equal(METRIC_NAME, "up")], TimeRange::new(now - span, now), 200).ok()?;
@@ -83,7 +85,8 @@ pub(super) async fn self_metrics(State(api): State<Arc<Api>>) -> Response {
 
 /// Converts the text format to JSON: a list of metric families with their samples.
 fn families(text: &str) -> Json {
-    let (mut families, mut help) = (Vec::new(), "");
+    let mut families = Vec::new();
+    let mut help = "";
     for line in text.lines() {
         if let Some(rest) = line.strip_prefix("# HELP ") {
             help = rest.split_once(' ').map_or("", |(_, help)| help);
@@ -118,13 +121,15 @@ pub(super) async fn active_queries(State(api): State<Arc<Api>>, params: Params) 
 
 /// `/status/top_queries`
 pub(super) async fn top_queries(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
-    let (tenant, limit) = (visible(&api, &params)?, params.limit_or(DEFAULT_QUERIES)?);
+    let tenant = visible(&api, &params)?;
+    let limit = params.limit_or(DEFAULT_QUERIES)?;
     Ok(response::local(&json!(api.engine.running.expensive(tenant.as_deref(), limit))))
 }
 
 /// `/status/finished_queries`
 pub(super) async fn finished_queries(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
-    let (tenant, limit) = (visible(&api, &params)?, params.limit_or(DEFAULT_QUERIES)?);
+    let tenant = visible(&api, &params)?;
+    let limit = params.limit_or(DEFAULT_QUERIES)?;
     Ok(response::local(&json!(api.engine.running.finished(tenant.as_deref(), limit))))
 }
 

@@ -66,7 +66,8 @@ pub(super) async fn known_since(api: &Api, params: &Params, now: i64) -> Result<
 
 /// Returns the metrics without a known use.
 pub(super) async fn find(api: &Api, run: &Arc<QueryRun>, now: i64) -> Result<Vec<String>, ApiError> {
-    let (fanout, _cancel) = (&api.engine.fanout, run.cancelled.clone().drop_guard());
+    let fanout = &api.engine.fanout;
+    let _cancel = run.cancelled.clone().drop_guard();
     let values = |label: &str, matchers| {
         let request = LabelsRequest::values(label, TimeRange::new(now - PERIOD, now), matchers);
         fanout.labels(
@@ -87,7 +88,8 @@ pub(super) async fn find(api: &Api, run: &Arc<QueryRun>, now: i64) -> Result<Vec
 
 /// `/status/unused_metrics`
 pub(super) async fn unused_metrics(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
-    let (run, now) = (params.run(&api.settings, api.engine.budget())?, unix_millis(farview_host::now()));
+    let run = params.run(&api.settings, api.engine.budget())?;
+    let now = unix_millis(farview_host::now());
     let since = known_since(&api, &params, now).await?;
     let metrics = find(&api, &run, now).await?;
     Ok(response::json(&json!({ "metrics": metrics, "seconds": (now - since) / 1_000 }), &run.notes()))

@@ -97,7 +97,8 @@ impl Entry {
             };
             Bytes::from(cached.encode_to_vec())
         };
-        let (digest, series) = (digest.to_be_bytes().to_vec(), series.map(encode).collect());
+        let digest = digest.to_be_bytes().to_vec();
+        let series = series.map(encode).collect();
         Self { first: times.mint, last: times.maxt, digest, series, ..Self::default() }
     }
 

@@ -66,7 +66,9 @@ impl Cache {
         (request, timeline): (&FingerprintsRequest, &Timeline),
         piece: TimeRange,
     ) -> Result<(Found, Status), StoreError> {
-        let (range, fanout, digest) = (request.range, &self.engine.fanout, timeline.digest(piece));
+        let range = request.range;
+        let fanout = &self.engine.fanout;
+        let digest = timeline.digest(piece);
         let key = self.keys(run, format_args!("{listing:?}"))(&format!("{}..{}", piece.mint, piece.maxt));
         let before = (range.mint < piece.mint).then(|| TimeRange::new(range.mint, piece.mint - 1));
         let after = (piece.maxt < range.maxt).then(|| TimeRange::new(piece.maxt + 1, range.maxt));
@@ -86,7 +88,8 @@ impl Cache {
                 && let Ok(after) = self.timeline(run, request).await
                 && after.digest(piece) == Some(digest)
             {
-                let (storage, key) = (storage.clone(), key.clone());
+                let storage = storage.clone();
+                let key = key.clone();
                 let keep = move || {
                     let series =
                         found.series.iter().map(|labels| Series { labels: labels.clone(), ..Series::default() });
@@ -110,7 +113,8 @@ mod tests {
 
     #[test]
     fn the_piece_of_a_moving_range_stays_the_same() {
-        let (hour, range) = (ALIGNMENT / 2, TimeRange::new);
+        let hour = ALIGNMENT / 2;
+        let range = TimeRange::new;
         let head = [range(25 * hour, i64::MAX)];
         for moved in [1, hour, 2 * hour] {
             assert_eq!(piece(range(moved, 26 * hour + moved), &head, 99 * hour), Some(range(2 * hour, 24 * hour - 1)));

@@ -57,8 +57,11 @@ impl Steps {
     /// Returns the parts in order. The last `margin` steps may depend on where the query ends, and are a part of their own. The query
     /// must have more steps than that.
     pub(super) fn parts(self, margin: i64) -> Vec<CachedSteps> {
-        let (first, phase) = (self.start.div_euclid(self.step), self.start.rem_euclid(self.step));
-        let (mut parts, mut from, until) = (Vec::new(), 0, self.count - margin);
+        let first = self.start.div_euclid(self.step);
+        let phase = self.start.rem_euclid(self.step);
+        let mut parts = Vec::new();
+        let mut from = 0;
+        let until = self.count - margin;
         while from < until {
             let number = (first + from).div_euclid(PART);
             let end = ((number + 1) * PART - first).min(until);
@@ -73,7 +76,8 @@ impl Steps {
 
     /// Returns the runs of steps to evaluate. `cached` are in order. Runs are joined unless more than `distance` steps are between them.
     pub(super) fn runs(self, cached: impl Iterator<Item = Range<i64>>, distance: i64) -> Vec<Range<i64>> {
-        let (mut runs, mut next): (Vec<Range<i64>>, _) = (Vec::new(), 0);
+        let mut runs: Vec<Range<i64>> = Vec::new();
+        let mut next: _ = 0;
         for cached in cached.chain(std::iter::once(self.count..self.count)) {
             if next < cached.start {
                 runs.push(next..cached.start);
@@ -130,7 +134,8 @@ mod tests {
                 let name = |part: CachedSteps| part.steps.map(move |k| (start + k * step, part.name.clone()));
                 steps.parts(0).into_iter().flat_map(name).collect()
             };
-            let (before, after) = (names(start), names(start + moved * step));
+            let before = names(start);
+            let after = names(start + moved * step);
             prop_assert!(before.iter().all(|(t, name)| after.get(t).is_none_or(|other| other == name)));
         }
     }

@@ -370,7 +370,9 @@ impl Cache {
             // The annotations would be wrong for another range.
             _ => return Ok(Some(draft)),
         };
-        let (mut new, mut is_worthwhile, newest) = (Vec::new(), false, storage.newest());
+        let mut new = Vec::new();
+        let mut is_worthwhile = false;
+        let newest = storage.newest();
         for (((part, key), cached), old_notes) in plan.parts.iter().zip(keys).zip(cached).zip(old_notes) {
             let settled = if cached == part.steps { 0..0 } else { plan.settled(part, newest) };
             let gain = settled.end - settled.start - (cached.end - cached.start).max(0);
@@ -397,7 +399,8 @@ impl Cache {
     ) -> Result<Option<Evaluated>, QueryError> {
         let steps = plan.steps;
         let evaluate = |own: &Range<i64>| {
-            let (times, margin_after) = (steps.times(own), plan.margin.min((steps.count - own.end) * steps.step));
+            let times = steps.times(own);
+            let margin_after = plan.margin.min((steps.count - own.end) * steps.step);
             let when = When::Range { start: times.mint, end: times.maxt, step: steps.step };
             Evaluated::of(&self.engine, run, Query { when, margin_after, ..query.clone() })
         };

@@ -140,7 +140,8 @@ impl Storage {
         size: u64,
         clients: &Clients,
     ) -> anyhow::Result<Option<Self>> {
-        let (mut memory, name) = (InMemory::default(), self.name.tripperware);
+        let mut memory = InMemory::default();
+        let name = self.name.tripperware;
         let invalid = || format!("{}: config", flag.origin());
         match flag.parse::<Yaml>()?.map(|yaml| yaml.r#type.to_uppercase()).as_deref() {
             None => {}
@@ -186,7 +187,8 @@ impl Storage {
         budget: &Arc<Budget>,
         is_valid: impl Fn(&Entry) -> bool,
     ) -> (Vec<Option<Entry>>, Vec<Reservation>) {
-        let (mut held, mut found) = (Vec::new(), vec![false; keys.len()]);
+        let mut held = Vec::new();
+        let mut found = vec![false; keys.len()];
         let mut decode = |at: usize, bytes: Bytes| {
             found[at] = true;
             let room = budget.reserve(DECODED * bytes.len() as u64).ok()?;

@@ -95,7 +95,8 @@ mod tests {
 
     /// Sends the requests 0 to 5 at once over a line with a delay. Request 1 is cancelled after `patience`. Returns the calls.
     async fn calls(delay: Duration, patience: Duration) -> Vec<Vec<u32>> {
-        let (batches, calls) = (Batches::new(4), Mutex::new(Vec::new()));
+        let batches = Batches::new(4);
+        let calls = Mutex::new(Vec::new());
         let send = async |requests: Vec<u32>| {
             calls.lock().push(requests.clone());
             tokio::time::sleep(delay).await;

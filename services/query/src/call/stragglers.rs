@@ -176,7 +176,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn endpoints_that_are_usually_slow_have_more_time() {
-        let (response_times, ms) = (ResponseTimes::default(), Duration::from_millis);
+        let response_times = ResponseTimes::default();
+        let ms = Duration::from_millis;
         assert_eq!(response_times.max_wait("a", ms(10)), Timing::MIN_WAIT);
         assert_eq!(response_times.max_wait("a", ms(2_000)), ms(8_000), "the replica is slow too");
         (0..20).for_each(|_| response_times.record("a", ms(1_000)));
@@ -189,7 +190,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn endpoints_that_were_given_up_have_little_time_until_they_answer() {
-        let (response_times, ms) = (ResponseTimes::default(), Duration::from_millis);
+        let response_times = ResponseTimes::default();
+        let ms = Duration::from_millis;
         let max_wait = || response_times.max_wait("a", ms(10));
         response_times.give_up("a");
         assert_eq!(max_wait(), ms(10));

@@ -84,7 +84,8 @@ mod tests {
     #[test]
     fn an_endpoint_is_excluded_restricted_or_queried_unchanged() {
         let selector = selector("[{source_labels: [cluster], regex: 'ea.*', action: keep}]").unwrap();
-        let (east, west) = (set(&[("cluster", "east"), ("replica", "a")]), set(&[("cluster", "west")]));
+        let east = set(&[("cluster", "east"), ("replica", "a")]);
+        let west = set(&[("cluster", "west")]);
         assert!(selector.narrow(std::slice::from_ref(&west)).is_none());
         assert!(selector.narrow(std::slice::from_ref(&east)).unwrap().is_empty());
         assert!(selector.narrow(&[]).unwrap().is_empty());

@@ -75,7 +75,8 @@ impl Siblings {
     }
 
     async fn run(self) {
-        let (began, mut changes) = (Instant::now(), self.peers.changes());
+        let began = Instant::now();
+        let mut changes = self.peers.changes();
         // The instances whose records are known.
         let mut known: HashSet<String> = HashSet::new();
         loop {
@@ -86,7 +87,8 @@ impl Siblings {
             if is_late || self.endpoints.is_tried() {
                 let others = peers.peers().iter().filter_map(Peer::live);
                 let calls = others.filter(|live| live.identity.instance_id != self.instance_id).map(|live| {
-                    let (this, id) = (&self, live.identity.instance_id.clone());
+                    let this = &self;
+                    let id = live.identity.instance_id.clone();
                     let is_known = known.contains(&id);
                     async move { (this.learn(live.channel, !is_known).await || is_known).then_some(id) }
                 });

@@ -63,7 +63,9 @@ impl Timeline {
         answers: impl Iterator<Item = (&'a Endpoint, Option<Fingerprints>)>,
         groups: &[Vec<String>],
     ) -> Self {
-        let (sets, sources, pushed) = (BTreeMap::new(), BTreeMap::new(), TimeRange::EMPTY);
+        let sets = BTreeMap::new();
+        let sources = BTreeMap::new();
+        let pushed = TimeRange::EMPTY;
         let mut this = Self { request, answers: BTreeMap::new(), is_current: true, sets, sources, pushed };
         let mut all = BTreeMap::new();
         for (endpoint, answer) in answers {

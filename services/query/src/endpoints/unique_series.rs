@@ -178,7 +178,8 @@ impl UniqueSeries {
                 let addresses = members.iter().map(|member| member.address.clone()).collect();
                 compared.insert(group.clone(), (addresses, Instant::now()));
             }
-            let (this, calls) = (&self, &calls);
+            let this = &self;
+            let calls = &calls;
             stream::iter(due)
                 .for_each_concurrent(CONCURRENCY, |(group, members)| async move {
                     // A frozen process accepts the call but never finishes its answer.

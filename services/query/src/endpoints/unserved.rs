@@ -37,7 +37,8 @@ pub(super) fn until(
             return Some(in_blocks);
         }
         // Without a recent block, the retention may have deleted all of them.
-        let (newest, common) = (shards.newest_block?, shards.common_labels.as_ref()?);
+        let newest = shards.newest_block?;
+        let common = shards.common_labels.as_ref()?;
         let stores =
             stores.into_iter().filter(|store| store.label_sets.iter().any(|set| may_be_of(set, receiver, common)));
         let served = stores.map(|store| store.range().maxt).max().unwrap_or(i64::MIN);

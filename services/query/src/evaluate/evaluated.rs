@@ -36,7 +36,8 @@ impl Evaluated {
     pub(crate) async fn of(engine: &QueryEngine, request: &QueryRun, query: Query) -> Result<Self, QueryError> {
         let run = request.fork();
         let ReservedAnswer { answer, memory } = engine.evaluate(&run, query).await?;
-        let (notes, coarser) = (run.notes(), run.coarser_resolution());
+        let notes = run.notes();
+        let coarser = run.coarser_resolution();
         let details = Some(Details { run, stats: answer.stats, analysis: answer.analysis });
         Ok(Self { value: answer.value, memory, notes, annotations: answer.annotations, coarser, details })
     }

@@ -159,7 +159,8 @@ impl Gate {
                 return Ok(Permit { gate: Some(Arc::clone(self)), tenant, is_idle: false });
             }
             if state.waiting.len() >= self.max_waiting {
-                let (running, waiting) = (state.running, state.waiting.len());
+                let running = state.running;
+                let waiting = state.waiting.len();
                 let Self { max_running, max_waiting, .. } = **self;
                 let full = Refused::Full { running, max_running, waiting, max_waiting };
                 let Some(displaced) = state.displace(&tenant) else { return Err(full) };
@@ -189,7 +190,9 @@ impl Gate {
                 () = tokio::time::sleep_until(last_change + self.max_wait) => {
                     let mut state = self.state.lock();
                     if state.last_change <= last_change && state.leave(&key).is_some() {
-                        let (running, max_running, max_wait) = (state.running, self.max_running, self.max_wait);
+                        let running = state.running;
+                        let max_running = self.max_running;
+                        let max_wait = self.max_wait;
                         return Err(Refused::Stuck { running, max_running, max_wait });
                     }
                 }
@@ -264,7 +267,8 @@ mod tests {
         let order = Arc::new(Mutex::new(Vec::new()));
         let mut all = Vec::new();
         for (name, span) in [("month", 720 * HOUR), ("hour", HOUR), ("minutes", 300_000)] {
-            let (gate, order) = (Arc::clone(&gate), Arc::clone(&order));
+            let gate = Arc::clone(&gate);
+            let order = Arc::clone(&order);
             all.push(tokio::spawn(async move {
                 let _turn = gate.enter("", span).await.unwrap();
                 order.lock().push(name);
@@ -344,7 +348,8 @@ mod tests {
         let order = Arc::new(Mutex::new(Vec::new()));
         let mut all = Vec::new();
         for tenant in ["flood"; 9].into_iter().chain(["a", "a", "b"]) {
-            let (gate, order) = (Arc::clone(&gate), Arc::clone(&order));
+            let gate = Arc::clone(&gate);
+            let order = Arc::clone(&order);
             all.push(tokio::spawn(async move { gate.enter(tenant, 0).await.map(|_turn| order.lock().push(tenant)) }));
             tokio::time::sleep(Duration::from_millis(1)).await;
         }

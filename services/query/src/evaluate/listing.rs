@@ -39,12 +39,14 @@ impl Listing {
     ) -> Result<Found, StoreError> {
         let run = request.fork();
         let _cancel = run.cancelled.clone().drop_guard();
-        let (mut series, mut values) = (BTreeSet::new(), BTreeSet::new());
+        let mut series = BTreeSet::new();
+        let mut values = BTreeSet::new();
         let mut memory = run.budget.reserve(0)?;
         // One result more than the limit shows whether the answer is truncated.
         let limit = if self.limit > 0 { self.limit.saturating_add(1) } else { 0 };
         for matchers in self.selectors.iter().cloned() {
-            let (partial_response, tenant) = (run.partial_response, run.tenant.id.clone());
+            let partial_response = run.partial_response;
+            let tenant = run.tenant.id.clone();
             let without_replica_labels = self.dropped.clone();
             if let Some(label) = &self.label {
                 let request = LabelsRequest::values(label, range, matchers);
@@ -80,7 +82,8 @@ impl Listing {
 impl Found {
     /// Creates a complete result.
     pub(crate) fn complete(series: Vec<Series>, values: Vec<String>, memory: Reservation) -> Self {
-        let (series, values) = (series.into_iter().map(|one| one.labels).collect(), values.into_iter().collect());
+        let series = series.into_iter().map(|one| one.labels).collect();
+        let values = values.into_iter().collect();
         Self { series, values, notes: Notes::COMPLETE, memory }
     }
 

@@ -278,7 +278,8 @@ fn is_receiver<T>(component: &str, shards: &Option<T>) -> bool {
 /// Returns the parts of `needed` that no range covers.
 pub(super) fn gaps(needed: TimeRange, mut ranges: Vec<TimeRange>) -> Vec<TimeRange> {
     ranges.sort_unstable_by_key(|range| range.mint);
-    let (mut gaps, mut next) = (Vec::new(), needed.mint);
+    let mut gaps = Vec::new();
+    let mut next = needed.mint;
     for range in ranges {
         if range.mint > next {
             gaps.push(TimeRange::new(next, needed.maxt.min(range.mint - 1)));

@@ -44,7 +44,8 @@ impl Ledger {
         let mut absent = std::mem::take(&mut self.absent);
         let live: Vec<_> = self.present.iter().map(|(address, (_, info))| (address.clone(), info.clone())).collect();
         let live = Announcements::of(&live, Api::Store);
-        let (holders, replicas) = (self.holders(&[]), self.holders(&self.replica_labels));
+        let holders = self.holders(&[]);
+        let replicas = self.holders(&self.replica_labels);
         let lost_stores = Vec::from_iter(
             absent.iter().filter(|record| record.is_store() && record.state == State::Expected).cloned(),
         );

@@ -328,7 +328,8 @@ fn rulers_that_shared_a_journal_are_replaced_by_those_of_thanos() {
 #[test]
 fn slots_are_missing_until_a_store_has_loaded_them() {
     let half: Slots = (0..64).collect();
-    let (first, rest) = (shard("a", "g", half), Slots::ALL.difference(half));
+    let first = shard("a", "g", half);
+    let rest = Slots::ALL.difference(half);
     let mut service = Service::new();
     assert_eq!(service.set("stores", [first.clone(), shard("b", "g", Slots::NONE)]).named(), ["b"]);
     assert_eq!(service.set("stores", [first.clone(), shard("b", "g", rest), down("c")]).named(), NOTHING);

@@ -69,7 +69,8 @@ pub(super) fn start(
     tasks: Vec<Task>,
     selects: Vec<Select>,
 ) -> Box<dyn Distributed> {
-    let (shared, (mut sender, answers)) = (Arc::clone(leaves), oneshot::channel());
+    let shared = Arc::clone(leaves);
+    let (mut sender, answers) = oneshot::channel();
     let all = async move {
         tokio::select! {
             () = sender.closed() => {}

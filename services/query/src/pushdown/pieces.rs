@@ -114,7 +114,8 @@ pub(super) fn list<'a>(
     replica_labels: &[String],
     max_resolution: i64,
 ) -> Vec<HeldRange<'a>> {
-    let (mut pieces, margin) = (Vec::new(), Grid::margin(max_resolution));
+    let mut pieces = Vec::new();
+    let margin = Grid::margin(max_resolution);
     for holder in holders {
         let has_extents = holder.has_extents();
         for (labels, extents) in holder.extents() {
@@ -134,7 +135,8 @@ pub(super) fn list<'a>(
                 });
                 let steps: Vec<_> = steps.filter(|steps| !steps.is_empty()).collect();
                 if !steps.is_empty() {
-                    let (labels, group) = (labels.clone(), group.clone());
+                    let labels = labels.clone();
+                    let group = group.clone();
                     let slots =
                         holder.slots.map(|all| if has_extents { [extent.slot].into_iter().collect() } else { all });
                     pieces.push(HeldRange {

@@ -74,7 +74,8 @@ pub(super) fn plan(pieces: &[HeldRange<'_>], divisible: &Divisible, rules: Rules
     if pieces.is_empty() {
         return from_series(divisible, "no endpoint has matching data");
     }
-    let (count, variants) = (divisible.grid.count, &divisible.aggregation.variants);
+    let count = divisible.grid.count;
+    let variants = &divisible.aggregation.variants;
     let stretch = |steps: Range<usize>| Stretch { assignment: assign(pieces, &steps, variants, rules), steps };
     let whole = stretch(0..count);
     let has_others = || pieces.iter().any(|piece| piece.holder.info.role() != Role::Query);
@@ -183,7 +184,8 @@ fn assign(
             }
             None => {
                 let leaves = leaves.into_iter().map(str::to_owned).collect();
-                let (groups, is_store) = (vec![group.clone()], pieces[0].holder.info.role() == Role::Store);
+                let groups = vec![group.clone()];
+                let is_store = pieces[0].holder.info.role() == Role::Store;
                 parts.push(Partition { leaves, groups, slots, is_store, ..Partition::default() });
             }
         }
@@ -236,8 +238,8 @@ fn add_share(parts: &mut Vec<Partition>, piece: &HeldRange<'_>) {
         Some(part) if part.groups.contains(&piece.group) => {}
         Some(part) => part.groups.push(piece.group.clone()),
         None => {
-            let (leaves, groups) =
-                (piece.holder.leaves.iter().map(ToString::to_string).collect(), vec![piece.group.clone()]);
+            let leaves = piece.holder.leaves.iter().map(ToString::to_string).collect();
+            let groups = vec![piece.group.clone()];
             parts.push(Partition { leaves, groups, slots: piece.slots, is_share: true, ..Partition::default() });
         }
     }

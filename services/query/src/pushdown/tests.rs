@@ -87,8 +87,8 @@ fn spread_over(stores: f64, query: &str, holders: &[Holder<'_>], max_resolution:
 
 #[test]
 fn steps_whose_windows_cross_a_border_are_computed_from_series() {
-    let (early, late) =
-        (info("store", &[("x", "a", &[minutes(-500, 50)])]), info("store", &[("x", "a", &[minutes(50, 500)])]));
+    let early = info("store", &[("x", "a", &[minutes(-500, 50)])]);
+    let late = info("store", &[("x", "a", &[minutes(50, 500)])]);
     for (query, expected) in [
         ("sum(m)", "0..45 early, 45..60, 60..100 late"),
         ("sum(rate(m[10m] offset 10m))", "0..55 early, 55..75, 75..100 late"),
@@ -154,7 +154,8 @@ fn a_receiver_evaluates_the_times_in_its_memory_with_all_its_slots() {
     let store = info("store", &[("x", "a", &[minutes(0, 60)])]);
     let receiver = EndpointInfo { leaf: None, ..info("receive", &[("x", "a", &[minutes(-500, 500)])]) };
     let answer = timeline(&receiver, 0, &[minutes(50, 70), minutes(70, 100)]);
-    let (slots, known) = (Some([3, 4].into_iter().collect()), Known::Confirmed(vec![(&receiver, &answer)]));
+    let slots = Some([3, 4].into_iter().collect());
+    let known = Known::Confirmed(vec![(&receiver, &answer)]);
     let holders = [leaf("store", &store), Holder { slots, known, ..leaf("receiver", &receiver) }];
     assert_eq!(planned("sum(m)", &holders, 0), "0..45 store, 45..70, 70..100 receiver #3 #4");
 }

@@ -79,9 +79,12 @@ impl Fanout {
         }
         deletions.retain(|deletion| !is_of_one_replica(deletion, &request.without_replica_labels));
         let mut all = self.select_all(run, request.clone(), &[])?;
-        let (fanout, run, (out, batches)) = (Arc::clone(self), Arc::clone(run), mpsc::channel(BATCHES_AHEAD));
+        let fanout = Arc::clone(self);
+        let run = Arc::clone(run);
+        let (out, batches) = mpsc::channel(BATCHES_AHEAD);
         super::spawn_sender(out.clone(), async move {
-            let (mut spared, mut held) = (Vec::new(), run.budget.reserve(0)?);
+            let mut spared = Vec::new();
+            let mut held = run.budget.reserve(0)?;
             for deletion in &deletions {
                 spared.push(fanout.spared(&run, &request, deletion, &mut held).await?);
             }

@@ -32,7 +32,8 @@ impl Fanout {
         }
         let criteria = run.criteria(request.range, &request.matchers, Api::Store);
         let matching = self.choose_endpoints(run, &criteria)?;
-        let (groups, request) = (replicas::group_with_spares(matching.chosen, &matching.spares), &request);
+        let groups = replicas::group_with_spares(matching.chosen, &matching.spares);
+        let request = &request;
         let calls = groups.iter().map(|Group { replicas, slots }| async move {
             let send = |to| ask(to, LabelsRequest { slots: *slots, ..request.clone() });
             Ok(self.calls.to(replicas, run, Kind::Answer).send(send).await?.0)

@@ -79,9 +79,12 @@ impl Merger {
 
     /// Queries one of several endpoints with the same data.
     pub(super) fn add(&mut self, replicas: Vec<Endpoint>, slots: Option<Slots>, part: Subrequest) {
-        let (endpoint, (sender, receiver)) = (replicas[0].clone(), mpsc::channel(FRAMES_AHEAD));
+        let endpoint = replicas[0].clone();
+        let (sender, receiver) = mpsc::channel(FRAMES_AHEAD);
         self.inputs.push(MergeInput { endpoint, receiver, has_answered: false, last: None, held: None });
-        let (fanout, run, request) = (Arc::clone(&self.fanout), Arc::clone(&self.run), Arc::clone(&self.request));
+        let fanout = Arc::clone(&self.fanout);
+        let run = Arc::clone(&self.run);
+        let request = Arc::clone(&self.request);
         let deletions = Arc::clone(&self.deletions);
         tokio::spawn(
             EndpointTask { fanout, run, request, replicas, slots, part, deletions, sender }.run().in_current_span(),
@@ -130,7 +133,8 @@ impl Merger {
             .filter_map(Endpoint::announcement)
             .filter(|(address, _)| !self.run.has_failed(address))
             .collect();
-        let (criteria, waited) = (criteria(&self.run, &self.request), self.began.elapsed());
+        let criteria = criteria(&self.run, &self.request);
+        let waited = self.began.elapsed();
         self.watch.update(&self.fanout.endpoints, &criteria, &answered, waited);
         self.watch.check(&self.fanout.calls.response_times, &self.inputs[input].endpoint, waited)
     }
@@ -189,7 +193,9 @@ impl MergeTask {
     }
 
     async fn drive(&mut self) -> Result<(), StoreError> {
-        let (max_series, mut sent, mut chunks) = (self.merger.fanout.max_series, 0, 0);
+        let max_series = self.merger.fanout.max_series;
+        let mut sent = 0;
+        let mut chunks = 0;
         let mut has_histograms = false;
         loop {
             let series = self.merger.next_batch().await?;

@@ -47,7 +47,8 @@ impl Reach {
     /// # Errors
     /// The reason why its answers are not cached.
     pub(crate) fn of(expr: &Expr, query: TimeRange, lookback: i64, max_resolution: i64) -> Result<Self, &'static str> {
-        let (relative, fixed) = (TimeRange::EMPTY, TimeRange::EMPTY);
+        let relative = TimeRange::EMPTY;
+        let fixed = TimeRange::EMPTY;
         let mut this = Self {
             selectors: Vec::new(),
             depends_on_range: false,
@@ -187,7 +188,8 @@ mod tests {
             let reach = Reach::of(&engine.parse(text).unwrap(), steps, 300_000, 0).unwrap();
             let recorder = Recorder(Mutex::new(TimeRange::EMPTY));
             engine.range(&QueryContext::default(), &recorder, text, steps.mint, steps.maxt, 60_000).unwrap();
-            let (read, ours) = (*recorder.0.lock(), reach.read_by(steps, 0));
+            let read = *recorder.0.lock();
+            let ours = reach.read_by(steps, 0);
             assert!(!read.is_empty() && ours.union(read) == ours, "{text}: {read:?} {ours:?}");
             assert!(
                 depends_on_range || ours.union(widened(read, 420_000, 420_000)) == widened(read, 420_000, 420_000),

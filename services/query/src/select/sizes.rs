@@ -49,7 +49,8 @@ impl Sizes {
 
     /// Records the number of chunks that a selector has in a time range.
     pub(crate) fn record(&self, matchers: &[Matcher], range: TimeRange, chunks: u64, has_histograms: bool) {
-        let (key, mut known) = (hash(matchers), self.known.lock());
+        let key = hash(matchers);
+        let mut known = self.known.lock();
         if known.len() >= MAX_SELECTORS {
             known.clear();
         }
@@ -75,7 +76,8 @@ impl Sizes {
 
     /// Estimates the size of selectors with their time ranges.
     pub(crate) fn of<'a>(&self, selectors: impl Iterator<Item = (&'a [Matcher], TimeRange)>) -> Size {
-        let (mut chunks, mut size) = (0.0, Size::Small);
+        let mut chunks = 0.0;
+        let mut size = Size::Small;
         for (matchers, range) in selectors {
             let key = hash(matchers);
             match self.known.lock().get(&key) {
@@ -93,7 +95,8 @@ mod tests {
 
     #[test]
     fn the_size_grows_with_the_time_range_and_the_selectors() {
-        let (sizes, [a, b]) = (Sizes::new(100), ["a", "b"].map(|name| [Matcher::equal("__name__", name)]));
+        let sizes = Sizes::new(100);
+        let [a, b] = ["a", "b"].map(|name| [Matcher::equal("__name__", name)]);
         let hours = |count: i64| TimeRange::new(0, count * CHUNK_SPAN as i64);
         let size = |selectors: &[&[Matcher]], count| sizes.of(selectors.iter().map(|one| (*one, hours(count))));
         sizes.record(&a, TimeRange::new(0, 1), 30, false);

@@ -361,7 +361,8 @@ mod tests {
             merge.feed(input, series).unwrap();
             merge.finish(input);
         }
-        let (mut series, mut samples) = (merge.pop().unwrap(), Samples::default());
+        let mut series = merge.pop().unwrap();
+        let mut samples = Samples::default();
         join_copies(&mut series);
         SeriesReader::new("", DedupFunc::Fill).read(&series.chunks, range, &mut samples).unwrap();
         samples.timestamps
@@ -397,7 +398,8 @@ mod tests {
             let [a, b] = [0, 15_000].map(|phase| {
                 Vec::from_iter((0..60).map(|n| n * 30_000 + phase - (hash((seed, phase, n)) % 20_000) as i64))
             });
-            let (range, whole) = (TimeRange::new(a[5], a[59]), [&a[..30], &a[30..]]);
+            let range = TimeRange::new(a[5], a[59]);
+            let whole = [&a[..30], &a[30..]];
             let expected = combined(&[("2", "a", &whole), ("2", "b", &[&b])], range);
             for (sidecar, store) in [(&[&a[5..30], &a[30..]][..], &whole[..]), (&whole[1..], &whole[..1])] {
                 let found = combined(&[("1", "a", sidecar), ("2", "a", store), ("2", "b", &[&b])], range);

@@ -59,7 +59,8 @@ impl EndpointTask {
 
     /// Queries one replica. If it fails, the next one continues after the last series that was forwarded.
     async fn ask(&self) -> Result<(), StreamError> {
-        let (mut call, mut last) = (self.fanout.calls.to(&self.replicas, &self.run, Kind::Series), None);
+        let mut call = self.fanout.calls.to(&self.replicas, &self.run, Kind::Series);
+        let mut last = None;
         loop {
             let (stream, attempt) = call.send(|to| self.open(to)).await?;
             match self.forward_frames(&attempt, stream, &mut last).await {
@@ -190,7 +191,8 @@ impl EndpointTask {
 
     /// Reports whether a replica has the samples that the Prometheus of `endpoint` has missed during its restart.
     fn replica_has_scraped(&self, endpoint: &Endpoint) -> bool {
-        let (endpoints, criteria) = (&self.fanout.endpoints, super::criteria(&self.run, &self.request));
+        let endpoints = &self.fanout.endpoints;
+        let criteria = super::criteria(&self.run, &self.request);
         let mut others: Vec<_> =
             endpoints.matching(&criteria).chosen.iter().filter_map(Endpoint::announcement).collect();
         others.retain(|(address, info)| {

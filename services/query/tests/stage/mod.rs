@@ -272,7 +272,8 @@ pub(crate) async fn query(stores: &[&RunningStore], flags: &[&str]) -> Query {
     let config: Config = farview_config::parse(argv).unwrap();
     let app = App::build(config, Process::for_test("query")).await.unwrap();
     let shutdown = CancellationToken::new();
-    let (http, grpc) = (app.servers.http_address(), app.servers.grpc_address().unwrap());
+    let http = app.servers.http_address();
+    let grpc = app.servers.grpc_address().unwrap();
     let query = Query { http, grpc, shutdown: shutdown.clone() };
     tokio::spawn(app.run(shutdown));
     let expected = stores.len();

@@ -9,7 +9,8 @@ const VALUE_BYTES: usize = 64;
 /// Returns the text with keys in camel case, and its memory in bytes when it is decoded. Keys whose value is `null` become empty, so that they
 /// are ignored. All keys are names of fields, because attributes are lists. Invalid JSON stays invalid.
 pub(super) fn normalise(mut json: &[u8]) -> (Vec<u8>, usize) {
-    let (mut out, mut bytes) = (Vec::with_capacity(json.len()), json.len());
+    let mut out = Vec::with_capacity(json.len());
+    let mut bytes = json.len();
     while let Some((&first, rest)) = json.split_first() {
         out.push(first);
         json = rest;
@@ -25,7 +26,8 @@ pub(super) fn normalise(mut json: &[u8]) -> (Vec<u8>, usize) {
                     is_end
                 };
                 let Some(end) = rest.iter().position(is_end) else { break };
-                let (text, after) = (&rest[..end], &rest[end + 1..]);
+                let text = &rest[..end];
+                let after = &rest[end + 1..];
                 match after.trim_ascii_start().strip_prefix(b":") {
                     None => out.extend_from_slice(text),
                     Some(value) if value.trim_ascii_start().starts_with(b"null") => {}

@@ -78,7 +78,8 @@ fn of_message(mut message: Cursor<'_>, own: Type, depth: usize) -> Result<usize,
     if depth > MAX_DEPTH {
         return Err(message.error("the messages are nested too deeply"));
     }
-    let (mut bytes, mut lists) = (0, 0u64);
+    let mut bytes = 0;
+    let mut lists = 0u64;
     while let Some((number, field)) = message.field()? {
         let (start, end) = if let Field::Bytes(start, end) = field { (start, end) } else { (0, 1) };
         bytes += match own.field(number) {

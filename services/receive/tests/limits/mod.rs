@@ -14,9 +14,11 @@ async fn at_the_limit_of_a_tenant_only_new_series_of_the_metric_that_grew_are_re
         "--receive.limits-config=write: {default: {head_series_limit: 100}}",
         "--receive.split-tenant-label-name=team",
     ];
-    let (stage, start) = (Stage::start(&flags).await, now() - 60_000);
-    let (quiet, good, bad) =
-        ("__name__=bad,team=quiet,id", "__name__=good,team=noisy,pod", "__name__=bad,team=noisy,id");
+    let stage = Stage::start(&flags).await;
+    let start = now() - 60_000;
+    let quiet = "__name__=bad,team=quiet,id";
+    let good = "__name__=good,team=noisy,pod";
+    let bad = "__name__=bad,team=noisy,id";
     check(stage.write("", &[many(quiet, 0..5, start), many(good, 0..50, start)].concat()).await, 200, "");
     check(stage.write("", &many(bad, 0..200, start + 1)).await, 200, "");
     let new = async || stage.write("", &many(bad, now() as usize..now() as usize + 1, start + 1)).await;
@@ -44,7 +46,8 @@ async fn a_tenant_that_fills_the_memory_does_not_stop_the_others() {
 #[tokio::test]
 async fn small_requests_that_would_take_much_memory_or_time_are_refused() {
     let stage = Stage::start(&["--farview.write-memory=16MiB"]).await;
-    let (protobuf, json) = (("Content-Type", "application/x-protobuf"), ("Content-Type", "application/json"));
+    let protobuf = ("Content-Type", "application/x-protobuf");
+    let json = ("Content-Type", "application/json");
     let empty_metrics = field(1, &field(2, &field(2, &[]).repeat(200_000)));
     let in_json =
         format!(r#"{{"resourceMetrics":[{{"scopeMetrics":[{{"metrics":[{}{{}}]}}]}}]}}"#, "{},".repeat(200_000));
@@ -64,7 +67,9 @@ async fn small_requests_that_would_take_much_memory_or_time_are_refused() {
 
 #[test]
 fn long_labels_and_other_encodings_give_the_same_records() {
-    let (decoders, one, long) = (Decoders::new().unwrap(), sample(now(), 1.0), "ü".repeat(100));
+    let decoders = Decoders::new().unwrap();
+    let one = sample(now(), 1.0);
+    let long = "ü".repeat(100);
     let label = |name: &str, value: &str| field(1, &[field(2, value.as_bytes()), field(1, name.as_bytes())].concat());
     let reversed = field(1, &[label("a", "é"), one.clone(), label("b", &long), label("c", "3")].concat());
     let usual = decoders.decode(0, &series(format!("a=é,b={long},c=3"), &one));
@@ -81,7 +86,8 @@ async fn users_write_only_their_tenants() {
     };
     std::fs::write(&file, users("e")).unwrap();
     let flag = format!("--farview.access-file={}", file.path().display());
-    let (stage, time) = (Stage::start(&[&flag, "--receive.split-tenant-label-name=team"]).await, now());
+    let stage = Stage::start(&[&flag, "--receive.split-tenant-label-name=team"]).await;
+    let time = now();
     let send = async |token: &str, tenant: &str, labels: &str| {
         let headers = [("Authorization", &*format!("Bearer {token}")), ("THANOS-TENANT", tenant)];
         stage.post("receive", &headers, snappy(&series(labels, &sample(time, 1.0)))).await

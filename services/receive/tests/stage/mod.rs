@@ -72,7 +72,8 @@ impl Stage {
         let app = App::build(config, Process::for_test("receive")).await?;
         let channel =
             Channel::from_shared(format!("http://{}", app.servers.grpc_address().unwrap())).unwrap().connect_lazy();
-        let (address, http) = (app.write_address, app.servers.http_address());
+        let address = app.write_address;
+        let http = app.servers.http_address();
         tokio::spawn(app.run(CancellationToken::new()));
         Ok(Self {
             address,

@@ -32,7 +32,9 @@ impl Facts {
     }
 
     async fn report(self: Arc<Self>, inquiry: Arc<Inquiry>) {
-        let (shared, board, files) = (&self.shared, Arc::clone(&self.board.borrow()), self.files.borrow().clone());
+        let shared = &self.shared;
+        let board = Arc::clone(&self.board.borrow());
+        let files = self.files.borrow().clone();
         let own = board
             .book
             .rules
@@ -65,7 +67,8 @@ impl Facts {
 
     /// Looks for the progress of the groups in the query services, also if no rule reads results. Does not return.
     pub(crate) async fn watch_results(&self) {
-        let (shared, mut absent_since) = (&self.shared, None);
+        let shared = &self.shared;
+        let mut absent_since = None;
         loop {
             let progress = shared.last_progress.lock().clone();
             let probe =

@@ -37,7 +37,8 @@ pub(crate) fn connect(
         metrics: dns("thanos_rule_query_apis"),
         connections: flags.max_queries.get(),
     };
-    let (mut http, mut targets) = (Vec::new(), flags.grpc.clone());
+    let mut http = Vec::new();
+    let mut targets = flags.grpc.clone();
     for mut entry in query_configs(flags)? {
         for address in entry.grpc_config.take().unwrap_or_default().endpoint_addresses {
             targets.push(address.parse::<Target>().context("--query.config: endpoint_addresses")?);

@@ -35,7 +35,8 @@ pub(super) struct Evaluation<'a> {
 impl<'a> Evaluation<'a> {
     pub(super) fn new(book: &'a Book, rule: usize, client: &'a Client, external: &'a Labels) -> Self {
         let entry = &book.rules[rule];
-        let (group, state) = (&book.groups[entry.group], RuleState::new(Arc::clone(&entry.rule)));
+        let group = &book.groups[entry.group];
+        let state = RuleState::new(Arc::clone(&entry.rule));
         Self {
             entry,
             group,
@@ -91,10 +92,12 @@ impl<'a> Evaluation<'a> {
 
     /// Returns the results in a window that are not stored yet. Windows must follow each other.
     pub(super) async fn new_samples(&mut self, window: TimeRange) -> anyhow::Result<Vec<Sample>> {
-        let (GroupEntry { schedule, query_offset, group, .. }, rule) = (self.group, &self.entry.rule);
+        let GroupEntry { schedule, query_offset, group, .. } = self.group;
+        let rule = &self.entry.rule;
         let times: Vec<i64> = schedule.times(window.mint + query_offset, window.maxt + query_offset).collect();
         let Some(first) = times.first().map(|time| time - query_offset) else { return Ok(Vec::new()) };
-        let (mut answers, mut new) = (Vec::new(), Vec::new());
+        let mut answers = Vec::new();
+        let mut new = Vec::new();
         for part in times.chunks(if self.entry.needs_instant_queries { 1 } else { times.len() }) {
             answers.extend(
                 self.query(self.entry.earlier.as_ref().unwrap_or(&rule.expr), part[0] - query_offset, part.len())

@@ -7,7 +7,8 @@ use farview_promql::ast::{Duration, Expr, Node, VectorSelector};
 /// Returns `text`, whose syntax tree is `expr`, with the selectors that `is_later` accepts ending 1 ms earlier. Returns `None` if none is changed.
 pub(crate) fn without_same_time(text: &str, expr: &Expr, is_later: impl Fn(&VectorSelector) -> bool) -> Option<String> {
     let is_moved = |selector: &VectorSelector| selector.offset.is_none() && selector.at.is_none() && is_later(selector);
-    let (mut edits, mut left) = (Vec::new(), vec![expr]);
+    let mut edits = Vec::new();
+    let mut left = vec![expr];
     while let Some(expr) = left.pop() {
         let end = expr.span.end as usize;
         match &expr.node {

@@ -29,7 +29,9 @@ fn add(answer: &mut Answer, series: TimeSeries) {
 macro_rules! read {
     ($call:expr, $response:ident, $max_bytes:expr) => {{
         use thanos::$response::Result as Part;
-        let (mut stream, mut answer, mut bytes) = ($call.await.map_err(failure)?.into_inner(), Answer::default(), 0);
+        let mut stream = $call.await.map_err(failure)?.into_inner();
+        let mut answer = Answer::default();
+        let mut bytes = 0;
         while let Some(message) = stream.message().await.map_err(failure)? {
             bytes += message.encoded_len();
             match message.result {

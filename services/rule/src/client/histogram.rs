@@ -31,7 +31,8 @@ impl JsonHistogram {
             sum: self.sum.0,
             ..FloatHistogram::default()
         };
-        let (mut positive, mut negative) = (Vec::new(), Vec::new());
+        let mut positive = Vec::new();
+        let mut negative = Vec::new();
         for &(_, Number(lower), Number(upper), Number(count)) in &self.buckets {
             if lower > 0.0 {
                 positive.push(Bucket { inner: lower, outer: upper, count });
@@ -46,9 +47,11 @@ impl JsonHistogram {
         negative.reverse();
         let mut schemas = (MIN_EXPONENTIAL_SCHEMA..=MAX_EXPONENTIAL_SCHEMA).rev();
         schemas.find_map(|schema| {
-            let (positive_spans, negative_spans) = (spans(&positive, schema)?, spans(&negative, schema)?);
+            let positive_spans = spans(&positive, schema)?;
+            let negative_spans = spans(&negative, schema)?;
             let counts = |buckets: &[Bucket]| buckets.iter().map(|bucket| bucket.count).collect();
-            let (positive_buckets, negative_buckets) = (counts(&positive), counts(&negative));
+            let positive_buckets = counts(&positive);
+            let negative_buckets = counts(&negative);
             let histogram = histogram.clone();
             Some(FloatHistogram {
                 schema,
@@ -64,7 +67,8 @@ impl JsonHistogram {
 
 /// Returns the spans of ascending buckets, if they all belong to `schema`.
 fn spans(buckets: &[Bucket], schema: i32) -> Option<Vec<Span>> {
-    let (mut spans, mut next): (Vec<Span>, i32) = (Vec::new(), 0);
+    let mut spans: Vec<Span> = Vec::new();
+    let mut next: i32 = 0;
     for bucket in buckets {
         let below = (bucket.outer.min(f64::MAX).log2() * 2f64.powi(schema)).round() as i32;
         let index = below + i32::from(bucket.outer.is_infinite());

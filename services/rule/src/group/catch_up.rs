@@ -59,7 +59,8 @@ fn is_fed_back(entry: &RuleEntry, series: &Labels) -> bool {
 impl RuleRun {
     /// Returns the answer for each time, or the reason why the query is refused. Returns `None` if no query service answers.
     pub(super) async fn answers(&self, scope: &Scope, times: &[i64]) -> Option<Vec<Result<Answer, String>>> {
-        let (group, entry) = (scope.group(), self.entry(scope));
+        let group = scope.group();
+        let entry = self.entry(scope);
         scope.shared.output.wait_for_room().await;
         let Some((first, last)) = times.first().zip(times.last()) else { return Some(Vec::new()) };
         let inputs = inputs::of_past(scope, self.number, *first, *last);
@@ -91,7 +92,8 @@ impl RuleRun {
 
     /// Evaluates the times after the cursor up to `last`. Other groups are waited for until `patience`.
     pub(super) async fn catch_up(&mut self, scope: &Scope, last: i64, patience: Instant) -> CatchUpOutcome {
-        let (schedule, aborts) = (scope.group().schedule, scope.group().strategy == Strategy::Abort);
+        let schedule = scope.group().schedule;
+        let aborts = scope.group().strategy == Strategy::Abort;
         let times: Vec<i64> = schedule.times(self.cursor().unwrap_or(last) + 1, last).collect();
         while !times.is_empty()
             && !aborts
@@ -237,8 +239,9 @@ impl RuleRun {
     /// Fills the times up to `last` of [`Self::ready_gap`].
     pub(super) async fn fill(&mut self, scope: &Scope, last: i64) {
         let Some(gap) = self.ready_gap(scope).filter(|gap| gap.first <= last).cloned() else { return };
-        let (rule, schedule, cursor) =
-            (Arc::clone(self.state.rule()), scope.group().schedule, self.cursor().unwrap_or(0));
+        let rule = Arc::clone(self.state.rule());
+        let schedule = scope.group().schedule;
+        let cursor = self.cursor().unwrap_or(0);
         let with_affected = |time| (time, self.affected_by_inputs(scope, time));
         let delivered = self.last_delivered(scope).filter(|_| self.affected_by_query.covers(&gap.affected));
         let last = delivered.map_or(last, |delivered| delivered.min(last));
@@ -256,7 +259,8 @@ impl RuleRun {
         };
         let entry = self.entry(scope);
         let earlier = self.replays.get(&first);
-        let (is_recording, ends_gap) = (rule.alerting.is_none(), schedule.next(until) > gap.last);
+        let is_recording = rule.alerting.is_none();
+        let ends_gap = schedule.next(until) > gap.last;
         // The times around the gap tell which series end at its first time, and after its last one.
         let before =
             (is_recording && earlier.is_none()).then(|| (schedule.previous(first), AffectedResults::default()));

@@ -44,7 +44,9 @@ async fn with_templates(
     if samples.is_empty() || !state.rule().has_template_queries() {
         return state.evaluate_partly(&scope.context(t), samples, affected, &mut |_| Ok(Vec::new()));
     }
-    let (shared, board, number) = (Arc::clone(&scope.shared), Arc::clone(&scope.board), scope.number);
+    let shared = Arc::clone(&scope.shared);
+    let board = Arc::clone(&scope.board);
+    let number = scope.number;
     let mut copy = state.clone();
     let by_query = affected.clone();
     let runtime = tokio::runtime::Handle::current();

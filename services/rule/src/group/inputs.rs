@@ -93,11 +93,14 @@ struct Input<'a> {
 
 /// Returns the rules that the rule `reader` reads at time `t`.
 fn inputs(scope: &Scope, reader: usize, t: i64, is_present: bool) -> impl Iterator<Item = Input<'_>> {
-    let (board, own) = (&scope.board, scope.group());
+    let board = &scope.board;
+    let own = scope.group();
     let entry = &board.book.rules[reader];
     entry.producers.iter().chain(&entry.followers).map(|number| *number as usize).filter_map(move |number| {
-        let (producer, status) = (&board.book.rules[number], board.rules[number].as_ref()?.lock());
-        let (group, is_in_group) = (&board.book.groups[producer.group], producer.group == entry.group);
+        let producer = &board.book.rules[number];
+        let status = board.rules[number].as_ref()?.lock();
+        let group = &board.book.groups[producer.group];
+        let is_in_group = producer.group == entry.group;
         let (needed, newest) = if !is_in_group {
             let newest = group.schedule.latest(t.min(t - own.query_offset + group.query_offset));
             // The other group may be evaluating the same time.

@@ -210,7 +210,8 @@ impl RuleRun {
             starts.extend(past.gaps.iter().filter(|gap| former_names.contains(&&*gap.rule)));
         }
         starts.sort_by_key(|gap| gap.before);
-        let (schedule, mut affected) = (scope.group().schedule, AffectedResults::default());
+        let schedule = scope.group().schedule;
+        let mut affected = AffectedResults::default();
         for (at, StoredGap { pattern, before, .. }) in starts.iter().enumerate() {
             affected = affected.union(&AffectedResults::from_iter([pattern.clone()]));
             let last = starts.get(at + 1).map_or(cursor, |next| cursor.min(next.before + shift));
@@ -245,7 +246,8 @@ impl RuleRun {
 
     /// Returns the series that describe what the rule lacks up to `latest`, each with the last time before that. Those that have ended have no time.
     pub(super) fn marks(&mut self, scope: &Scope, latest: i64) -> Vec<(Labels, Option<i64>)> {
-        let (group, name) = (scope.group(), &self.state.rule().name);
+        let group = scope.group();
+        let name = &self.state.rule().name;
         let entry = self.entry(scope);
         let behind = self
             .cursor()

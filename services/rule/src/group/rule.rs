@@ -175,7 +175,9 @@ impl RuleRun {
     /// Drops the state, so that it is restored as after a start.
     pub(super) fn reset(&mut self) {
         *self.status.lock() = RuleStatus::default();
-        let (number, plan, status) = (self.number, self.plan.take(), Arc::clone(&self.status));
+        let number = self.number;
+        let plan = self.plan.take();
+        let status = Arc::clone(&self.status);
         *self = Self { number, plan, status, ..Self::new(Arc::clone(self.state.rule())) };
     }
 
@@ -248,7 +250,8 @@ impl RuleRun {
 
     /// Tries to evaluate the rule for the current time `t`.
     pub(super) async fn advance(&mut self, scope: &Scope, t: i64, pass: Pass) -> Step {
-        let (began, clock) = (now(), Instant::now());
+        let began = now();
+        let clock = Instant::now();
         let step = self.try_advance(scope, t, pass).await;
         if !matches!(step, Ok(Step::CatchUp(_))) {
             let seconds = clock.elapsed().as_secs_f64();
@@ -262,7 +265,8 @@ impl RuleRun {
     }
 
     async fn try_advance(&mut self, scope: &Scope, t: i64, pass: Pass) -> Result<Step, Vec<MissingInput>> {
-        let (group, entry) = (scope.group(), self.entry(scope));
+        let group = scope.group();
+        let entry = self.entry(scope);
         let may_catch_up = pass.may_catch_up && self.is_due(group.schedule.previous(t));
         let (is_healthy, was_partial) = match &self.status.lock().health {
             Health::Incomplete(cause) => (false, cause.is_evaluated),
@@ -356,8 +360,10 @@ impl RuleRun {
     ///
     /// The result of a time that is already over is held back for a moment. Another member may have resolved the alert during a handover.
     fn plan_resend(&mut self, scope: &Scope, t: i64, is_applied: bool, is_late: bool) {
-        let (interval, now) = (scope.group().schedule.interval, now());
-        let (period, is_over) = (scope.resend_period(), now - t >= interval);
+        let interval = scope.group().schedule.interval;
+        let now = now();
+        let period = scope.resend_period();
+        let is_over = now - t >= interval;
         let was_held = std::mem::replace(&mut self.holds_alerts, is_over);
         let mut status = self.status.lock();
         status.resend_at = if !is_applied {
@@ -415,7 +421,9 @@ impl RuleRun {
             self.affected_by_query = self.affected_by_query.union(&with_labels);
             self.delivered_until = None;
         }
-        let (shared, entry, schedule) = (&scope.shared, self.entry(scope), scope.group().schedule);
+        let shared = &scope.shared;
+        let entry = self.entry(scope);
+        let schedule = scope.group().schedule;
         self.skip(scope, schedule.previous(t), false);
         self.add_gap(scope, Gap::new(t, t, with_labels));
         self.first_time.get_or_insert(t);
@@ -518,7 +526,9 @@ impl RuleRun {
     /// Tells the rules that read the results how far they are, unless queries may lack some.
     pub(super) fn publish(&self) {
         if !self.visibility.is_pending() {
-            let (mut status, gaps, is_unseen) = (self.status.lock(), self.gaps.clone(), self.visibility.is_unseen());
+            let mut status = self.status.lock();
+            let gaps = self.gaps.clone();
+            let is_unseen = self.visibility.is_unseen();
             let until = status.cursor.unwrap_or(0);
             status.visible = Visible {
                 until,
@@ -533,7 +543,8 @@ impl RuleRun {
 
     /// Returns the age up to which gaps are filled, in ms.
     fn memory(&self, scope: &Scope) -> i64 {
-        let (catch_up, interval) = (scope.shared.catch_up, scope.group().schedule.interval);
+        let catch_up = scope.shared.catch_up;
+        let interval = scope.group().schedule.interval;
         let lacks_samples = self.gaps.iter().any(|gap| gap.first <= self.unwritten.maxt);
         let alerting =
             self.state.rule().alerting.as_ref().filter(|_| !lacks_samples && !self.entry(scope).has_hysteresis());

@@ -73,7 +73,8 @@ impl Visibility {
     /// Waits a limited time until queries have the queued samples.
     pub(super) async fn wait(&mut self, shared: &Shared) {
         let Some(pending) = self.pending.as_deref() else { return };
-        let (deadline, probe) = (pending.queued + MAX_WAIT, pending.probe.clone());
+        let deadline = pending.queued + MAX_WAIT;
+        let probe = pending.probe.clone();
         let is_behind = || shared.output.is_behind() && !pending.ends_old_series;
         if !is_behind() && timeout_at(deadline, shared.output.stored(pending.ticket)).await.is_err() && !is_behind() {
             return;

@@ -15,7 +15,8 @@ pub(crate) struct RuleFiles {
 
 impl RuleFiles {
     fn paths(&self) -> Result<Vec<PathBuf>, String> {
-        let (mut paths, mut known) = (Vec::new(), BTreeSet::new());
+        let mut paths = Vec::new();
+        let mut known = BTreeSet::new();
         for pattern in self.patterns.iter().filter(|pattern| !pattern.is_empty()) {
             let found = farview_rules::find_files(pattern).map_err(|error| error.to_string())?;
             // A mounted ConfigMap has folders beside its files.
@@ -42,7 +43,9 @@ impl RuleFiles {
 
     /// Loads all files, or describes their errors.
     pub(crate) fn load(&self) -> Result<Book, String> {
-        let (paths, mut groups, mut errors) = (self.paths()?, Vec::new(), Vec::new());
+        let paths = self.paths()?;
+        let mut groups = Vec::new();
+        let mut errors = Vec::new();
         for path in &paths {
             let text = std::fs::read_to_string(path).unwrap_or_default();
             for label in farview_rules::unquoted_labels(&text, &path.display().to_string()).iter().take(MAX_ERRORS) {

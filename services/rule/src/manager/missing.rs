@@ -77,7 +77,8 @@ fn list<'a>(names: impl ExactSizeIterator<Item = &'a String>, separator: &str) -
 
 async fn lacking_rules(sibling: Sibling) -> Result<Vec<Lacking>, tonic::Status> {
     let mut client = RulesClient::new(sibling.channel).max_decoding_message_size(usize::MAX);
-    let (mut stream, mut found) = (client.rules(RulesRequest::default()).await?.into_inner(), Vec::new());
+    let mut stream = client.rules(RulesRequest::default()).await?.into_inner();
+    let mut found = Vec::new();
     while let Some(message) = stream.message().await? {
         let Some(rules_response::Result::Group(group)) = message.result else { continue };
         let group = group_from_proto(group);
@@ -225,10 +226,12 @@ impl MissingSources {
     }
 
     async fn watch_sources(&self, has_pending_outage: &AtomicBool) {
-        let (period, mut known) = (self.shared.resend_delay.max(1_000), BTreeMap::<Arc<str>, Outage>::new());
+        let period = self.shared.resend_delay.max(1_000);
+        let mut known = BTreeMap::<Arc<str>, Outage>::new();
         loop {
             sleep(CHECK_INTERVAL).await;
-            let (now, mut current) = (now(), self.outages(&known));
+            let now = now();
+            let mut current = self.outages(&known);
             for (source, outage) in &mut current {
                 outage.since =
                     outage.inherited_since.map_or(now, |since| since.max(now + MIN_WAIT - self.missing_for).min(now));
@@ -306,7 +309,8 @@ impl MissingSources {
     }
 
     fn alert(&self, source: &str, outage: &Outage) -> Notification {
-        let (groups, missing) = (list(outage.groups.iter(), ", "), list(outage.texts.values(), "; "));
+        let groups = list(outage.groups.iter(), ", ");
+        let missing = list(outage.texts.values(), "; ");
         let annotations = [
             ("summary", format!("Rules lack data from: {source}")),
             ("description", format!("Rules of these groups lack data: {groups}. Missing: {missing}")),

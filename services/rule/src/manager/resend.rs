@@ -9,8 +9,9 @@ use futures::future::join_all;
 
 /// The notifier sets the end.
 fn firing(alert: &Alert) -> Notification {
-    let (labels, annotations, starts_at) =
-        (alert.labels.clone(), alert.annotations.clone(), alert.fired_at.unwrap_or(alert.active_at));
+    let labels = alert.labels.clone();
+    let annotations = alert.annotations.clone();
+    let starts_at = alert.fired_at.unwrap_or(alert.active_at);
     Notification { labels, annotations, starts_at, ends_at: 0, resolved: false }
 }
 
@@ -33,7 +34,8 @@ async fn resend_group(shared: &Shared, board: &Board, number: usize, now: i64) {
         shared.history.is_divided && board.rules_of(number).any(|(_, status)| is_outdated(&status.lock()));
     let past = if may_overlap { shared_progress(&shared.history, group).await } else { Past::default() };
     for (rule, status) in board.rules_of(number) {
-        let (rule, mut status) = (&board.book.rules[rule].rule, status.lock());
+        let rule = &board.book.rules[rule].rule;
+        let mut status = status.lock();
         if !is_due(&status, now) {
             continue;
         }

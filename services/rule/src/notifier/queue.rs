@@ -130,7 +130,8 @@ impl Queue {
 
     /// Removes the messages that are no longer needed. Returns their number, and the number of those that were never sent.
     pub(super) fn trim(&mut self, now: i64) -> (u64, u64) {
-        let (read, mut counts) = (self.readers.values().copied().min().unwrap_or(self.unsent), (0, 0));
+        let read = self.readers.values().copied().min().unwrap_or(self.unsent);
+        let mut counts = (0, 0);
         while self.messages.first_key_value().is_some_and(|(number, first)| *number < read || first.expires <= now) {
             counts = (counts.0 + 1, counts.1 + u64::from(self.pop()));
         }
@@ -147,7 +148,8 @@ impl Queue {
     pub(super) fn read(&self, url: &str, limit: usize, now: i64) -> (Vec<Arc<Message>>, u64) {
         let first = self.readers.get(url).copied().unwrap_or(self.next);
         let mut valid = self.messages.range(first..).filter(|(_, message)| message.expires > now);
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while batch.len() < limit
             && bytes < FULL_BYTES
             && let Some((_, message)) = valid.next()

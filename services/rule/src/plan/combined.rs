@@ -57,7 +57,8 @@ impl Combined {
     /// Combines selections with the same shape and the same names in `equal`. Unless `lacks_filters` is set, they have the same filters.
     pub(super) fn new(selections: &[&Selection], lacks_filters: bool) -> Option<Self> {
         let first = selections.first()?;
-        let (mut matchers, mut varying) = (Vec::new(), Vec::new());
+        let mut matchers = Vec::new();
+        let mut varying = Vec::new();
         for (at, matcher) in first.equal.iter().enumerate() {
             let values: BTreeSet<&str> = selections.iter().map(|one| one.equal[at].value()).collect();
             if values.len() == 1 {

@@ -41,7 +41,8 @@ impl Long {
 
     /// Returns the result at time `t`, sorted by labels.
     pub(super) async fn read(&self, client: &Client, t: i64) -> Result<Vec<Sample>, Unusable> {
-        let (mut totals, mut results) = (self.totals.lock().await, Vec::new());
+        let mut totals = self.totals.lock().await;
+        let mut results = Vec::new();
         for at in 0..totals.len() {
             let result = self.total(client, &mut totals[at], t.saturating_sub(self.range.offset)).await;
             if matches!(result, Err(Unusable::Lasting)) {

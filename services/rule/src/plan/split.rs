@@ -151,7 +151,9 @@ impl Splitter {
                 self.replace(&mut binary.rhs, parts, depth + 1)
             }
             Node::Aggregate(aggregate) => {
-                let (op, grouping, without) = (aggregate.op, aggregate.grouping.clone(), aggregate.without);
+                let op = aggregate.op;
+                let grouping = aggregate.grouping.clone();
+                let without = aggregate.without;
                 let is_plain = aggregate.param.is_none() && !grouping.iter().any(|label| label == METRIC_NAME);
                 let aggregation = Aggregation { op, grouping, without };
                 // If groups cannot be merged, each one is a single series of the answer, and its sum is its value.

@@ -44,8 +44,10 @@ impl Stage {
     /// Starts a server that removes the label `replica`, as a query service does.
     async fn start() -> Self {
         let engine = Arc::new(Engine::new(EngineOptions { workers: 1, ..EngineOptions::default() }).unwrap());
-        let (queries, storage) = (Arc::new(Mutex::new(Vec::new())), storage());
-        let (log, remote) = (Arc::clone(&queries), Arc::clone(&engine));
+        let queries = Arc::new(Mutex::new(Vec::new()));
+        let storage = storage();
+        let log = Arc::clone(&queries);
+        let remote = Arc::clone(&engine);
         let answer = async move |Form(form): Form<HashMap<String, String>>| {
             log.lock().push(form["query"].clone());
             let t = (form["time"].parse::<f64>().unwrap() * 1_000.0).round() as i64;
@@ -79,7 +81,8 @@ impl Stage {
     /// Evaluates the plans at time `t`, and compares each result with that of the rule's own query. Returns the queries of the plans, and
     /// the rules that need their own.
     async fn compare(&self, rules: &[(String, Option<Plan>)], t: i64) -> (Vec<String>, Vec<String>) {
-        let (mut results, mut separate) = (Vec::new(), Vec::new());
+        let mut results = Vec::new();
+        let mut separate = Vec::new();
         self.queries.lock().clear();
         for (query, plan) in rules {
             let result = match plan {
@@ -96,7 +99,8 @@ impl Stage {
             |all: Vec<Sample>| all.into_iter().map(|one| (one.labels, one.value)).collect::<BTreeMap<_, _>>();
         for (query, samples) in results {
             let own = self.client.query(Query::instant("rule", query, t)).await.unwrap();
-            let (found, expected) = (by_labels(samples), by_labels(own.samples));
+            let found = by_labels(samples);
+            let expected = by_labels(own.samples);
             let is_close =
                 |(a, b): (&f64, &f64)| a == b || (a - b).abs() <= 1e-12 * b.abs() || a.is_nan() && b.is_nan();
             let is_equal = found.keys().eq(expected.keys()) && found.values().zip(expected.values()).all(is_close);

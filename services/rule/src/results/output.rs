@@ -144,7 +144,8 @@ impl Output {
         metrics: &Metrics,
         process: &Process,
     ) -> Self {
-        let (max_bytes, stored) = (max_bytes / all.len().max(1), watch::Sender::default());
+        let max_bytes = max_bytes / all.len().max(1);
+        let stored = watch::Sender::default();
         let start = |(name, destination): (String, Destination)| {
             let labels = [("destination", name.clone())];
             let queue = Arc::new(Queue {
@@ -425,7 +426,8 @@ fn drop_replaced_markers(batch: &mut Vec<Sample>) {
 /// Returns the records of samples by their windows.
 fn batches(external: &Labels, samples: &[Sample]) -> BTreeMap<i64, Batch> {
     let mut windows: BTreeMap<i64, (RecordWriter, Batch)> = BTreeMap::new();
-    let (mut key, mut points) = (Vec::new(), Vec::new());
+    let mut key = Vec::new();
+    let mut points = Vec::new();
     for Sample { labels, t, value, histogram } in samples {
         key.clear();
         points.clear();

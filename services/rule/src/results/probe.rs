@@ -49,7 +49,8 @@ impl Probe {
             let samples = samples.iter().filter(move |sample| is_stale_nan(sample.value) == is_stale);
             samples.filter_map(|sample| output.stored_labels(&sample.labels))
         };
-        let (mut fresh, stale) = (stored(false), stored(true).next());
+        let mut fresh = stored(false);
+        let stale = stored(true).next();
         let first = fresh.next().map(|first| {
             let same = fresh.take_while(|labels| labels.metric_name() == first.metric_name());
             same.fold((first.clone(), 1), |(common, count), labels| {
@@ -57,7 +58,8 @@ impl Probe {
             })
         });
         let expected = first.as_ref().map_or(0, |(_, count)| *count) + i32::from(stale.is_some());
-        let (fresh, t) = (first.map(|(common, _)| common), samples.first()?.t);
+        let fresh = first.map(|(common, _)| common);
+        let t = samples.first()?.t;
         (expected > 0).then(|| Self { fresh, stale, expected: expected.into(), t, created: Instant::now() })
     }
 

@@ -96,7 +96,8 @@ impl Recent {
             return;
         }
         // After this time, a member reads the journal before any answer.
-        let (stored, usual) = (output.last_stored(), Instant::now() + self.journal.usual_lag());
+        let stored = output.last_stored();
+        let usual = Instant::now() + self.journal.usual_lag();
         // A query service may already know a member that this one does not, or a ruler with other labels that shares the journal.
         let is_alone = !self.is_divided && self.journal.head().streams().len() <= 1;
         let ping = request(0, vec![Matcher::equal(METRIC_NAME, "farview_ping")], self.journal.slots());

@@ -155,7 +155,8 @@ mod tests {
 
     #[test]
     fn times_that_cannot_be_filled_are_tried_later_and_the_rest_at_once() {
-        let (mut gaps, all) = (Gaps::default(), AffectedResults::total("a"));
+        let mut gaps = Gaps::default();
+        let all = AffectedResults::total("a");
         (1..=6).for_each(|n| gaps.add(Gap::new(n * 10, n * 10, all.clone()), 10));
         gaps.add(Gap::new(70, 70, AffectedResults::default()), 10);
         assert_eq!(times(&gaps), [(10, 60, 0)]);

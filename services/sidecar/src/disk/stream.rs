@@ -72,7 +72,8 @@ impl Cursor {
         range: TimeRange,
         budget: &Arc<Budget>,
     ) -> anyhow::Result<Self> {
-        let (mut inputs, mut held) = (Vec::with_capacity(blocks.len()), budget.reserve(0)?);
+        let mut inputs = Vec::with_capacity(blocks.len());
+        let mut held = budget.reserve(0)?;
         for block in blocks {
             let references = block.matching(matchers)?;
             held.grow((references.capacity() * size_of::<SeriesRef>()) as u64)?;
@@ -83,7 +84,9 @@ impl Cursor {
 
     /// Reads a batch.
     fn advance(mut self) -> Advanced {
-        let (mut batch, mut chunks, mut samples) = (Vec::new(), 0, Samples::default());
+        let mut batch = Vec::new();
+        let mut chunks = 0;
+        let mut samples = Samples::default();
         while !self.merge.is_done() && batch.len() < BATCH_SERIES && chunks < BATCH_CHUNKS {
             if let Some(input) = self.merge.needs() {
                 self.merge.feed(self.inputs[input].next(self.range)?);

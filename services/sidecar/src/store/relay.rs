@@ -121,7 +121,9 @@ impl From<LabelRewriteError> for StopReason {
 
 impl Relay {
     pub(crate) async fn run(mut self, response: OpenResponse) {
-        let (mut result, mut restarts, mut reads_disk) = (self.relay(response).await, 0, true);
+        let mut result = self.relay(response).await;
+        let mut restarts = 0;
+        let mut reads_disk = true;
         loop {
             match result {
                 // Series already sent cannot be taken back and may be in the wrong order.
@@ -145,7 +147,8 @@ impl Relay {
             }
             result = self.restart(reads_disk).await;
         }
-        let (sent, metrics) = (self.answer.sent(), &self.store.metrics);
+        let sent = self.answer.sent();
+        let metrics = &self.store.metrics;
         metrics.series_sent.inc_by(sent.series);
         metrics.chunks_sent.inc_by(sent.chunks);
         metrics.chunk_bytes_sent.inc_by(sent.chunk_bytes);
@@ -162,7 +165,8 @@ impl Relay {
         for warning in warnings {
             self.answer.frame(Frame::Warning(Notice::warning(warning))).await?;
         }
-        let (mut merge, resume) = (Merge::new(parts.len()), self.last.clone());
+        let mut merge = Merge::new(parts.len());
+        let resume = self.last.clone();
         loop {
             let (mut series, is_last) = tokio::select! {
                 biased;

@@ -71,7 +71,8 @@ impl Block {
 
     /// Opens the block with its current tombstones.
     pub(crate) fn open(&self) -> anyhow::Result<Arc<LocalBlock>> {
-        let (mut open, stamp) = (self.open.lock(), self.tombstones()?);
+        let mut open = self.open.lock();
+        let stamp = self.tombstones()?;
         let block = match open.take().filter(|(_, known, _)| *known == stamp) {
             Some((block, ..)) => block,
             None => Arc::new(LocalBlock::open_of_prometheus(&self.folder)?),

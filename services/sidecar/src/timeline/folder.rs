@@ -167,7 +167,8 @@ impl Folder {
         }
         let log = self.log.as_ref().and_then(|log| Some((log.epoch, size(&wal).ok()?)));
         let has_metrics = self.log_from.is_some() && self.confirmed.as_ref().is_some_and(|known| known.has_metrics);
-        let (path, blocks) = (self.path.clone(), Arc::clone(&self.blocks));
+        let path = self.path.clone();
+        let blocks = Arc::clone(&self.blocks);
         Ok(Measured { path, needs_metrics: log.is_some() && !has_metrics, at: Instant::now(), blocks, log })
     }
 
@@ -211,7 +212,8 @@ impl Folder {
     }
 
     fn compare_blocks(&self, storage: &Storage) -> anyhow::Result<()> {
-        let (Storage { blocks: loaded, block_bytes, .. }, count) = (*storage, self.blocks.len());
+        let Storage { blocks: loaded, block_bytes, .. } = *storage;
+        let count = self.blocks.len();
         let sizes = self.blocks.iter().map(|block| block.size()).collect::<Result<Vec<_>, _>>()?;
         let (bytes, tolerance) = sizes.into_iter().fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
         ensure!(

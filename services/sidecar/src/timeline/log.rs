@@ -58,7 +58,9 @@ pub(super) fn add_metric(metrics: &mut Option<Arc<HashSet<u64>>>, name: &[u8]) {
 impl Log {
     /// Begins to follow the log in a folder.
     pub(super) fn open(folder: &Path) -> io::Result<Self> {
-        let (tail, epoch, began) = (WalTail::open(folder)?, hash(ulid::Ulid::generate()), Instant::now());
+        let tail = WalTail::open(folder)?;
+        let epoch = hash(ulid::Ulid::generate());
+        let began = Instant::now();
         Ok(Self {
             tail,
             epoch,
@@ -80,7 +82,8 @@ impl Log {
     pub(super) fn update(&mut self, now: i64) -> io::Result<()> {
         self.advance(now);
         // The horizon may pass a sample before queries see it.
-        let (late_until, changed) = (self.horizon + COMMIT_TIME.as_millis() as i64, Instant::now());
+        let late_until = self.horizon + COMMIT_TIME.as_millis() as i64;
+        let changed = Instant::now();
         let mut sample = |t: i64| {
             if t <= late_until && self.late.len() <= MAX_SLICES {
                 self.count += 1;

@@ -54,7 +54,8 @@ impl View {
     /// Returns the view in which all times are open.
     pub(super) fn unknown(late_window: i64, reads_remote: bool) -> Self {
         let memory = vec![Fingerprint::raw(TimeRange::ALL, UNSETTLED)];
-        let (memory_from, oldest_late) = (i64::MIN, i64::MAX);
+        let memory_from = i64::MIN;
+        let oldest_late = i64::MAX;
         Self {
             blocks: Arc::default(),
             memory_from,
@@ -151,7 +152,8 @@ mod tests {
     #[test]
     fn without_confirmation_all_times_that_prometheus_may_answer_for_are_open() {
         for (late_window, reads_remote, from) in [(0, false, 9_000), (500, false, 8_500), (0, true, i64::MIN)] {
-            let (view, open) = (View::unknown(late_window, reads_remote), TimeRange::new(from, i64::MAX));
+            let view = View::unknown(late_window, reads_remote);
+            let open = TimeRange::new(from, i64::MAX);
             assert_eq!(view.extents(9_000), [Extent::raw(open)]);
             assert_eq!(view.fingerprints(TimeRange::ALL, 9_000, false), [Fingerprint::raw(open, UNSETTLED)]);
             assert!(view.border() == i64::MIN && !view.lacks(&[Matcher::equal(farview_model::METRIC_NAME, "up")]));

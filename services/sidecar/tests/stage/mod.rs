@@ -149,7 +149,8 @@ pub(crate) fn add_start_timestamps(chunk: &mut Chunk) {
     let old = farview_tsdb::Chunk { encoding, data: chunk.data.clone() };
     old.decode(farview_model::TimeRange::ALL, &mut samples).unwrap();
     let starts = |times: &[i64]| -> Vec<i64> { times.iter().map(|t| t - 5_000).collect() };
-    let (times, histograms) = (&samples.histogram_timestamps, &samples.histograms);
+    let times = &samples.histogram_timestamps;
+    let histograms = &samples.histograms;
     let new = match encoding {
         Encoding::Xor => {
             farview_tsdb::Chunk::encode_xor2(&samples.timestamps, &samples.values, &starts(&samples.timestamps))
@@ -167,13 +168,15 @@ pub(crate) fn add_start_timestamps(chunk: &mut Chunk) {
 pub(crate) async fn proxy_with_changed_chunks(upstream: String, from: usize, change: fn(&mut Chunk)) -> SocketAddr {
     let client = reqwest::Client::builder().no_proxy().build().unwrap();
     let answer = move |request: Request| {
-        let (client, upstream) = (client.clone(), upstream.clone());
+        let client = client.clone();
+        let upstream = upstream.clone();
         async move {
             let url = format!("{upstream}{}", request.uri());
             let (head, body) = request.into_parts();
             let body = to_bytes(body, usize::MAX).await.unwrap();
             let answer = client.request(head.method, url).headers(head.headers).body(body).send().await.unwrap();
-            let (status, kind) = (answer.status(), answer.headers().get("content-type").cloned());
+            let status = answer.status();
+            let kind = answer.headers().get("content-type").cloned();
             let mut body = answer.bytes().await.unwrap();
             if kind.as_ref().is_some_and(|kind| kind.as_bytes().starts_with(b"application/x-streamed-protobuf")) {
                 body = changed(body, from, change);
@@ -189,7 +192,8 @@ pub(crate) async fn proxy_with_changed_chunks(upstream: String, from: usize, cha
 }
 
 fn changed(mut stream: Bytes, from: usize, change: fn(&mut Chunk)) -> Bytes {
-    let (mut out, mut seen) = (BytesMut::new(), 0);
+    let mut out = BytesMut::new();
+    let mut seen = 0;
     while stream.has_remaining() {
         let len = prost::encoding::decode_varint(&mut stream).unwrap() as usize;
         stream.advance(4);
@@ -220,7 +224,8 @@ impl InterruptingProxy {
     pub(crate) async fn start(upstream: SocketAddr) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
-        let (after, last) = (Arc::new(AtomicUsize::new(usize::MAX)), Arc::new(AtomicUsize::new(0)));
+        let after = Arc::new(AtomicUsize::new(usize::MAX));
+        let last = Arc::new(AtomicUsize::new(0));
         let shared = (after.clone(), last.clone());
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
@@ -250,7 +255,8 @@ impl InterruptingProxy {
 /// Forwards one connection, on which one request is processed at a time, as in HTTP/1.
 async fn pass(mut client: TcpStream, upstream: SocketAddr, after: Arc<AtomicUsize>, last: Arc<AtomicUsize>) {
     let Ok(mut server) = TcpStream::connect(upstream).await else { return };
-    let (mut up, mut down) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+    let mut up = vec![0; 1 << 16];
+    let mut down = vec![0; 1 << 16];
     // Number of bytes forwarded of the current remote-read response; `None` during other requests.
     let mut passed: Option<usize> = None;
     loop {

@@ -118,7 +118,8 @@ pub(crate) struct SeriesSlice {
 impl SeriesSlice {
     /// Returns the series without chunks.
     pub(crate) fn without_chunks(&self) -> numbered::Batch {
-        let (sets, counts) = (Arc::clone(&self.list.sets), vec![0; self.series.len()]);
+        let sets = Arc::clone(&self.list.sets);
+        let counts = vec![0; self.series.len()];
         numbered::Batch { sets, first: self.series.start, counts, chunks: Vec::new() }
     }
 }
@@ -145,7 +146,8 @@ async fn read_from(
     source: Source,
 ) -> Result<Batch, ReadError> {
     let all = part.list.chunks(part.series.clone());
-    let (reads, count) = (plan(block, all), all.len());
+    let reads = plan(block, all);
+    let count = all.len();
     let fetched: u64 = reads.iter().map(|(_, range)| range.end - range.start).sum();
     // Reserve the memory before fetching anything.
     let held = budget.reserve(fetched + CHUNK_COST * count as u64)?;
@@ -155,13 +157,16 @@ async fn read_from(
     });
     let mut buffers: Vec<_> = stream::iter(fetches).buffer_unordered(ranges::AT_ONCE).try_collect().await?;
     buffers.sort_by_key(|(start, _)| *start);
-    let (mut series, mut sizes) = (part.without_chunks(), Vec::with_capacity(count));
+    let mut series = part.without_chunks();
+    let mut sizes = Vec::with_capacity(count);
     series.chunks.reserve_exact(count);
     let mut unknown_encodings = BTreeSet::new();
     for (index, count) in part.series.clone().zip(&mut series.counts) {
-        let (first, chunks) = (series.chunks.len(), &mut series.chunks);
+        let first = series.chunks.len();
+        let chunks = &mut series.chunks;
         for ChunkLocation { meta, .. } in part.list.chunks(index..index + 1) {
-            let (number, offset) = (meta.reference.segment(), u64::from(meta.reference.offset()));
+            let number = meta.reference.segment();
+            let offset = u64::from(meta.reference.offset());
             let key = || block.key(File::Segment(number));
             // The first read of a segment begins with its first chunk.
             let ((_, start), bytes) = &buffers[buffers.partition_point(|(start, _)| *start <= (number, offset)) - 1];

@@ -44,7 +44,8 @@ pub(crate) struct List {
 impl List {
     /// Creates a list from labels and chunks.
     pub(crate) fn of<'a>(series: impl Iterator<Item = (Labels, &'a [ChunkLocation])>) -> Self {
-        let (mut list, mut sets) = (Self::default(), LabelSets::default());
+        let mut list = Self::default();
+        let mut sets = LabelSets::default();
         for (labels, chunks) in series {
             sets.push(&labels);
             list.starts.push(list.chunks.len());
@@ -277,7 +278,9 @@ impl Decoder<'_> {
 
     /// Adds the decoded series to the list if it meets the conditions.
     fn add(&mut self, wanted: Wanted<'_>) -> Result<(), ReadError> {
-        let (all, labels, list) = (&self.entry.chunks, &mut self.labels, &mut self.list);
+        let all = &self.entry.chunks;
+        let labels = &mut self.labels;
+        let list = &mut self.list;
         let is_wanted = |meta: &ChunkMeta| TimeRange::new(meta.mint, meta.maxt).overlaps(wanted.range);
         if !all.iter().any(is_wanted) {
             return Ok(());

@@ -97,7 +97,8 @@ impl Relay {
         let batch = self.request.select.batch_size.max(1);
         let inputs = self.inputs.len() + usize::from(!self.markers.is_empty());
         let mut merge = NumberedMerge::new(inputs, self.request.select.kept_labels.clone());
-        let (mut ready, mut bytes) = (Vec::new(), 0);
+        let mut ready = Vec::new();
+        let mut bytes = 0;
         while !merge.is_done() {
             while let Some(input) = merge.needs() {
                 merge.feed(self.next_batch(input).await?);
@@ -116,7 +117,8 @@ impl Relay {
                     return Err(StoreError::new(ErrorKind::Internal, error.to_string()).into());
                 };
                 batches.close();
-                let (block, reason) = (Arc::clone(block), error.to_string());
+                let block = Arc::clone(block);
+                let reason = error.to_string();
                 let error = ReadError::Corrupt { object: format!("{}/index", block.id), reason };
                 block.failed(&error, self.request.started).await;
                 self.missing_block(&block, error.of_block(block.id)).await?;

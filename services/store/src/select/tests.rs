@@ -80,7 +80,8 @@ async fn latency_is_four_round_trips_for_any_number_of_series() {
             let started = tokio::time::Instant::now();
             let all = vec![Matcher::equal("__name__", "requests_total")];
             let mut frames = store.select(SelectRequest::new(TimeRange::ALL, all)).await.unwrap();
-            let (mut found, mut first) = (0, None);
+            let mut found = 0;
+            let mut first = None;
             while let Some(frame) = frames.next().await {
                 let Frame::Series(some) = frame.unwrap() else { panic!("the response has a warning") };
                 first.get_or_insert_with(|| started.elapsed());
@@ -129,7 +130,8 @@ async fn scattered_series_fit_into_the_memory_of_a_request() {
 #[tokio::test(start_paused = true)]
 async fn many_blocks_fit_into_the_memory_of_a_request() {
     let root = tempfile::tempdir().unwrap();
-    let (count, series) = (200, 300);
+    let count = 200;
+    let series = 300;
     for number in 0..count {
         blocks::write(root.path(), number, series, &[("cluster", "east")]);
     }
@@ -154,7 +156,8 @@ async fn many_blocks_fit_into_the_memory_of_a_request() {
 #[tokio::test(start_paused = true)]
 async fn long_blocks_fit_into_the_memory_of_a_request() {
     let root = tempfile::tempdir().unwrap();
-    let (blocks, series) = (3, 70);
+    let blocks = 3;
+    let series = 70;
     for block in 0..blocks {
         blocks::write_range(root.path(), block * 84..(block + 1) * 84, series, &[("cluster", "east")]);
     }

@@ -25,17 +25,16 @@ pub(super) struct Rollups {
 impl Rollups {
     /// `access` is that of the blocks.
     pub(super) fn new(config: &Config, access: &Access, relist_delay: Duration) -> Self {
-        let (bucket, cache) = (BlockKind::Rollup.folder(&access.bucket), &config.cache);
+        let bucket = BlockKind::Rollup.folder(&access.bucket);
+        let cache = &config.cache;
         let folder = cache.data_dir.join("rollups");
         let fetcher = MetaFetcher::new(
             bucket.purpose(Purpose::Sync),
             Some(folder.join("meta-syncer")),
             config.bucket.meta_concurrency,
         );
-        let (memory, metrics) = (
-            (cache.header_memory.get() / 8, cache.header_idle.get()),
-            HeaderMetrics::register(&mut Registry::default()),
-        );
+        let memory = (cache.header_memory.get() / 8, cache.header_idle.get());
+        let metrics = HeaderMetrics::register(&mut Registry::default());
         let headers = Headers::new(&bucket, cache.keep_headers.then_some(folder), memory, metrics);
         Self {
             fetcher,

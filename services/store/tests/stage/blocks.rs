@@ -47,7 +47,8 @@ pub(crate) fn write_range(bucket: &Path, numbers: Range<i64>, series: usize, lab
         num_chunks: summary.chunks,
         ..Stats::default()
     };
-    let (source, files) = (Source(Source::SIDECAR.to_owned()), describe(&folder, false).unwrap());
+    let source = Source(Source::SIDECAR.to_owned());
+    let files = describe(&folder, false).unwrap();
     let meta = BlockMeta::new(id, range, stats, &Labels::from_pairs(labels.iter().copied()), source, files);
     std::fs::write(folder.join("meta.json"), serde_json::to_vec(&meta).unwrap()).unwrap();
     id
@@ -55,7 +56,8 @@ pub(crate) fn write_range(bucket: &Path, numbers: Range<i64>, series: usize, lab
 
 /// Simulates the compaction of a single block: writes a new block with the same content.
 pub(crate) fn compact(bucket: &Path, id: BlockId) -> BlockId {
-    let (from, new) = (bucket.join(id.to_string()), BlockId::generate());
+    let from = bucket.join(id.to_string());
+    let new = BlockId::generate();
     let to = bucket.join(new.to_string());
     std::fs::create_dir_all(to.join("chunks")).unwrap();
     for file in ["chunks/000001", "index"] {

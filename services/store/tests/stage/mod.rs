@@ -62,9 +62,11 @@ impl Stage {
     pub(crate) async fn start_unready(objstore: &str, flags: &[&str], data: tempfile::TempDir) -> Self {
         let config = Self::config(objstore, flags, &data);
         let process = Process::for_test("store");
-        let (readiness, registry) = (process.readiness.clone(), process.registry.clone());
+        let readiness = process.readiness.clone();
+        let registry = process.registry.clone();
         let app = App::build(config, process).await.unwrap();
-        let (grpc, http) = (app.servers.grpc_address().unwrap(), app.servers.http_address());
+        let grpc = app.servers.grpc_address().unwrap();
+        let http = app.servers.http_address();
         let stop = CancellationToken::new();
         let run = tokio::spawn(app.run(stop.clone()));
         let channel = Endpoint::from_shared(format!("http://{grpc}")).unwrap().connect_lazy();

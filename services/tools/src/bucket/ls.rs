@@ -104,7 +104,9 @@ impl Format {
         match self {
             Self::Name => writeln!(out, "{}", meta.ulid)?,
             Self::Wide => {
-                let (min, max, id) = (meta.min_time, meta.max_time, meta.ulid);
+                let min = meta.min_time;
+                let max = meta.max_time;
+                let id = meta.ulid;
                 let source = meta.thanos.as_ref().map_or("", |thanos| thanos.source.0.as_str());
                 writeln!(
                     out,

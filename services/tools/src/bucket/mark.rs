@@ -59,7 +59,8 @@ impl Marker {
 
     /// Returns the content of the marker file; `time` is in Unix seconds.
     fn content(self, id: BlockId, details: String, time: i64) -> serde_json::Result<Vec<u8>> {
-        let (version, reason) = (1, "manual".to_owned());
+        let version = 1;
+        let reason = "manual".to_owned();
         match self {
             Self::Deletion => serde_json::to_vec(&DeletionMark::new(id, &MarkReason::Order(details), time * 1_000)),
             Self::NoCompact => {

@@ -163,7 +163,8 @@ impl Rewrite {
         let mut named: BTreeSet<BlockId> = self.ids.iter().copied().collect();
         let has_intervals = changes.deletions.iter().any(|(_, ranges)| !ranges.contains(&TimeRange::ALL));
         for other in changed.iter().flat_map(|block| relatives(fetched, &block.meta)) {
-            let (id, resolution) = (other.ulid, other.resolution());
+            let id = other.ulid;
+            let resolution = other.resolution();
             if changes.were_applied_to(other) || !named.insert(id) {
                 continue;
             }
@@ -187,9 +188,11 @@ impl Rewrite {
         out: &mut dyn Write,
     ) -> anyhow::Result<bool> {
         let id = block.meta.ulid;
-        let (from, into) = (tempfile::tempdir_in(&self.tmp_dir)?, tempfile::tempdir_in(&self.tmp_dir)?);
+        let from = tempfile::tempdir_in(&self.tmp_dir)?;
+        let into = tempfile::tempdir_in(&self.tmp_dir)?;
         download(bucket, block, from.path()).await?;
-        let (old, changes) = (Arc::clone(&block.meta), Arc::clone(changes));
+        let old = Arc::clone(&block.meta);
+        let changes = Arc::clone(changes);
         let folders = (from.path().to_owned(), into.path().to_owned());
         let (log, new) = tokio::task::spawn_blocking(move || changes.apply(&folders.0, &folders.1, &old)).await??;
         if self.dry_run {

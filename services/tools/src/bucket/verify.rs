@@ -342,7 +342,8 @@ fn check_overlaps(blocks: &[&FetchedBlock], out: &mut dyn Write) -> anyhow::Resu
         let mut furthest: Option<&FetchedBlock> = None;
         for block in group {
             if let Some(other) = furthest.filter(|other| other.meta.range().overlaps(block.meta.range())) {
-                let (id, from) = (block.meta.ulid, time(block.meta.min_time));
+                let id = block.meta.ulid;
+                let from = time(block.meta.min_time);
                 let until = time(block.meta.max_time.min(other.meta.max_time));
                 writeln!(out, "{id}: overlaps {} from {from} until {until}", other.meta.ulid)?;
                 found += 1;

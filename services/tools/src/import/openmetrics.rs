@@ -43,7 +43,9 @@ type Loose = HashMap<String, (Option<Labels>, Vec<(i64, f64)>)>;
 
 /// Splits a line after its series.
 fn split(line: &str) -> (&str, &str) {
-    let (mut depth, mut is_quoted, mut is_escaped) = (0, false, false);
+    let mut depth = 0;
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     let end = line.bytes().position(|byte| {
         match (byte, is_quoted) {
             (b'"', _) if !is_escaped => is_quoted = !is_quoted,

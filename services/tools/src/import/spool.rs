@@ -62,7 +62,8 @@ impl Spool {
 
     fn number(&mut self, text: &str) -> u32 {
         self.numbers.get(text).copied().unwrap_or_else(|| {
-            let (text, number) = (Arc::<str>::from(text), self.texts.len() as u32);
+            let text = Arc::<str>::from(text);
+            let number = self.texts.len() as u32;
             self.texts.push(Arc::clone(&text));
             self.numbers.insert(text, number);
             number
@@ -81,7 +82,8 @@ impl Spool {
                 None => key.extend([self.number(name), self.number(value)]),
             }
         }
-        let (start, mut range) = (self.buffer.len(), TimeRange::EMPTY);
+        let start = self.buffer.len();
+        let mut range = TimeRange::EMPTY;
         for chunk in chunks {
             let ChunkData::Raw(raw) = &chunk.data else { anyhow::bail!("the series {labels} is downsampled") };
             self.buffer.put_i64_le(chunk.mint);
@@ -125,7 +127,10 @@ impl Spool {
         ];
         let mut data = Bytes::from(data);
         while data.has_remaining() {
-            let (mint, maxt, encoding, len) = (data.get_i64_le(), data.get_i64_le(), data.get_u8(), data.get_u32_le());
+            let mint = data.get_i64_le();
+            let maxt = data.get_i64_le();
+            let encoding = data.get_u8();
+            let len = data.get_u32_le();
             let raw = Chunk {
                 encoding: Encoding::from_byte(encoding).context("unknown encoding")?,
                 data: data.split_to(len as usize),
@@ -149,7 +154,8 @@ impl Spool {
     ) -> anyhow::Result<(Option<BlockSummary>, Counts)> {
         let mut series: Vec<_> =
             self.series.iter().filter(|(_, pieces)| pieces.iter().any(|piece| piece.range.overlaps(window))).collect();
-        let (text, mut is_used) = (|number: &u32| &*self.texts[*number as usize], vec![false; self.texts.len()]);
+        let text = |number: &u32| &*self.texts[*number as usize];
+        let mut is_used = vec![false; self.texts.len()];
         series.iter().flat_map(|(key, _)| key.iter()).for_each(|number| is_used[*number as usize] = true);
         series.sort_unstable_by(|(a, _), (b, _)| {
             a.iter().zip(b.iter()).find(|(a, b)| a != b).map_or(a.len().cmp(&b.len()), |(a, b)| text(a).cmp(text(b)))
@@ -157,7 +163,8 @@ impl Spool {
         let mut symbols: Vec<&str> =
             self.texts.iter().zip(is_used).filter(|(_, is_used)| *is_used).map(|(text, _)| &**text).collect();
         symbols.sort_unstable();
-        let (mut writer, mut counts) = (LocalBlockWriter::create(folder, symbols)?, Counts::default());
+        let mut writer = LocalBlockWriter::create(folder, symbols)?;
+        let mut counts = Counts::default();
         for (key, pieces) in series {
             let mut chunks = Vec::new();
             pieces

@@ -47,7 +47,8 @@ mod tests {
 
     #[test]
     fn late_and_removed_samples_change_only_their_own_times() {
-        let (mut changes, minute) = (Changes::default(), |n: i64| TimeRange::new(n * SLICE, (n + 1) * SLICE - 1));
+        let mut changes = Changes::default();
+        let minute = |n: i64| TimeRange::new(n * SLICE, (n + 1) * SLICE - 1);
         changes.begin();
         (0..4).for_each(|n| changes.add(minute(n)));
         let before = changes.within(TimeRange::ALL);

@@ -100,7 +100,9 @@ fn in_groups(
     slots: Slots,
     mut each: impl FnMut(&Labels, &[Record<'_>]) -> Result<(), RecordError>,
 ) -> Result<(), RecordError> {
-    let (mut records, mut group, mut external) = (records(data), Vec::new(), None);
+    let mut records = records(data);
+    let mut group = Vec::new();
+    let mut external = None;
     loop {
         let record = records.next().transpose()?;
         let is_end = record.is_none_or(|record| record.kind == Kind::Stream);

@@ -40,7 +40,8 @@ impl List {
     }
 
     fn iter(&self) -> impl Iterator<Item = u32> {
-        let (mut rest, mut end) = (numbers(&self.differences).chain([0, self.ones]), 0);
+        let mut rest = numbers(&self.differences).chain([0, self.ones]);
+        let mut end = 0;
         let runs = std::iter::from_fn(move || {
             let run = match rest.next()? {
                 0 => end..end + rest.next()?,
@@ -70,7 +71,8 @@ impl Index {
     /// Returns the number of a pair, and adds it if it is new.
     pub(crate) fn number(&mut self, name: &str, value: &str) -> u32 {
         let Self { pairs, names, lists, hasher, .. } = self;
-        let (values, hash) = (names.entry_ref(name).or_default(), hasher.hash_one(value));
+        let values = names.entry_ref(name).or_default();
+        let hash = hasher.hash_one(value);
         if let Some(known) = values.find(hash, |number| pairs.get(*number).1 == value) {
             return *known;
         }
@@ -108,7 +110,8 @@ impl Index {
     pub(crate) fn candidates(&self, matchers: &[Matcher]) -> Option<Vec<u32>> {
         let mut required: Vec<&Matcher> = matchers.iter().filter(|matcher| !matcher.matches_empty()).collect();
         required.sort_by_key(|matcher| listed_values(matcher).is_none());
-        let (mut best, value_of) = (None::<(usize, Vec<&u32>)>, |pair: &u32| self.pairs.get(*pair).1);
+        let mut best = None::<(usize, Vec<&u32>)>;
+        let value_of = |pair: &u32| self.pairs.get(*pair).1;
         for matcher in required {
             let Some(values) = self.names.get(matcher.name()) else { return Some(Vec::new()) };
             let fewest = best.as_ref().map_or(usize::MAX, |(count, _)| *count);

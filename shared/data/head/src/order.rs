@@ -57,19 +57,23 @@ pub fn in_order<'a>(
     kept: Option<&[String]>,
 ) -> (Vec<Ordered<'a>>, Texts) {
     // `all` has the labels of all series, as positions in `pairs`.
-    let (mut pairs, mut all, mut found) = (Vec::<(&str, &str)>::new(), Vec::<u32>::new(), Vec::new());
+    let mut pairs = Vec::<(&str, &str)>::new();
+    let mut all = Vec::<u32>::new();
+    let mut found = Vec::new();
     for (stream, (external, selection)) in streams.iter().enumerate() {
-        let (first, mut positions) = (pairs.len() as u32, HashMap::new());
+        let first = pairs.len() as u32;
+        let mut positions = HashMap::new();
         pairs.extend(external.iter());
         let added = first..pairs.len() as u32;
         for (series, own) in selection.iter().zip(&selection.series) {
-            let (start, mut position) = (all.len(), |number| {
+            let start = all.len();
+            let mut position = |number| {
                 let pair = selection.pairs.get(number);
                 external.get(pair.0).is_none().then(|| {
                     pairs.push(pair);
                     pairs.len() as u32 - 1
                 })
-            });
+            };
             all.extend(
                 numbers(selection.sets.get(own.labels))
                     .filter_map(|own| *positions.entry(own).or_insert_with(|| position(own))),
@@ -132,7 +136,8 @@ mod tests {
             replica in vec("[a-d]", 0..3),
             kept in proptest::option::of(vec("[a-d]", 0..3)),
         ) {
-            let (head, mut points) = (Head::new(0), Vec::new());
+            let head = Head::new(0);
+            let mut points = Vec::new();
             point::put_sample(&mut points, 1, 0, 1.0);
             for (external, series) in &streams {
                 let mut out = RecordWriter::new(external);

@@ -108,7 +108,9 @@ pub(crate) fn put_chunk(out: &mut Vec<u8>, range: TimeRange, encoding: Encoding,
 
 pub(crate) fn points(data: &[u8]) -> impl Iterator<Item = Result<Point<'_>, RecordError>> {
     Reader(data).all(|data| {
-        let (kind, time, second) = (data.byte()?, data.signed()?, data.signed()?);
+        let kind = data.byte()?;
+        let time = data.signed()?;
+        let second = data.signed()?;
         let (maxt, content) = match kind {
             FLOAT => (time, Content::Float { start: second, value: data.float()? }),
             HISTOGRAM => (time, Content::Histogram { start: second, data: data.bytes()? }),

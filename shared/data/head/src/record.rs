@@ -134,7 +134,8 @@ pub fn shorten(data: &[u8]) -> Result<Vec<u8>, RecordError> {
 /// # Errors
 /// [`RecordError`] if the records are malformed.
 pub fn with_labels(short: &[u8], named: &[u8]) -> Result<Vec<u8>, RecordError> {
-    let (mut keys, mut stream) = (HashMap::new(), &[][..]);
+    let mut keys = HashMap::new();
+    let mut stream = &[][..];
     for record in records(named) {
         match record? {
             Record { kind: Kind::Stream, key, .. } => stream = key,
@@ -263,7 +264,8 @@ pub struct RecordWriter {
 impl RecordWriter {
     /// Starts the records of the stream with these external labels.
     pub fn new(external: &Labels) -> Self {
-        let (key, mut out) = (key(external), Vec::new());
+        let key = key(external);
+        let mut out = Vec::new();
         Record { kind: Kind::Stream, partition: 0, key: &key, value: &[] }.write(&mut out);
         Self { start: out.len(), out, seed: xxh3_64(&key) }
     }
@@ -293,7 +295,8 @@ impl RecordWriter {
 
     /// Adds the metadata of a metric.
     pub fn metadata(&mut self, metric: &str, metric_type: &str, help: &str, unit: &str) {
-        let (mut key, mut value) = (Vec::new(), Vec::new());
+        let mut key = Vec::new();
+        let mut value = Vec::new();
         put_key(&mut key, [(METRIC_NAME, metric)]);
         [metric_type, help, unit].iter().for_each(|text| put_bytes(&mut value, text.as_bytes()));
         self.add(Kind::Metadata, &key, &value);

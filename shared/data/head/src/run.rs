@@ -40,7 +40,8 @@ impl Run {
     /// Adds points, and returns their time range. Adds the number of values that were dropped for another one at the same time to
     /// `conflicts`.
     pub(crate) fn add(&mut self, added: &[u8], conflicts: &mut u64) -> Result<TimeRange, RecordError> {
-        let (mut range, mut last) = (TimeRange::EMPTY, (self.range.maxt, !self.has_ended));
+        let mut range = TimeRange::EMPTY;
+        let mut last = (self.range.maxt, !self.has_ended);
         for point in points(added) {
             let point = point?;
             (range, last) = (range.union(point.range), last.max((point.range.maxt, !point.content.is_marker())));
@@ -187,7 +188,9 @@ struct PointsInRange {
 
 impl PointsInRange {
     fn of(data: &[u8], range: TimeRange) -> Result<Self, RecordError> {
-        let (mut stored, mut samples, mut last) = (Vec::new(), Vec::with_capacity(MIN_LOOSE.into()), i64::MIN);
+        let mut stored = Vec::new();
+        let mut samples = Vec::with_capacity(MIN_LOOSE.into());
+        let mut last = i64::MIN;
         for point in points(data) {
             let Point { range: own, content } = point?;
             last = last.max(own.maxt);

@@ -64,7 +64,8 @@ impl Series {
         let mut runs: Vec<&Run> = self.runs_in(range).collect();
         runs.sort_by_key(|run| run.range.mint);
         // Only runs that overlap are merged, so that the chunks of the others need not be encoded again.
-        let (mut groups, mut end): (Vec<Vec<u8>>, _) = (Vec::new(), i64::MIN);
+        let mut groups: Vec<Vec<u8>> = Vec::new();
+        let mut end: _ = i64::MIN;
         for run in runs {
             match groups.last_mut() {
                 Some(last) if run.range.mint <= end => last.extend_from_slice(&run.points),
@@ -121,7 +122,8 @@ impl Content {
     }
 
     fn insert(&mut self, series: Series) -> usize {
-        let (number, hash) = (self.series.len(), |id: &SeriesId| self.hasher.hash_one(id));
+        let number = self.series.len();
+        let hash = |id: &SeriesId| self.hasher.hash_one(id);
         let labels = self.sets.get(series.labels);
         self.index.add(number as u32, labels);
         self.bytes += size_of::<Series>() + SERIES_OVERHEAD + labels.len() + series.run_bytes();
@@ -170,7 +172,8 @@ impl Content {
     /// Removes the series without samples, and the pairs that only they have.
     fn remove_empty(&mut self) {
         let Self { series, sets, index, exemplars, metadata, changes, writes, .. } = std::mem::take(self);
-        let (pairs, bytes) = ({ index }.pairs, exemplars.keys().chain(metadata.keys()).map(Note::size_bytes).sum());
+        let pairs = { index }.pairs;
+        let bytes = exemplars.keys().chain(metadata.keys()).map(Note::size_bytes).sum();
         *self = Self { exemplars, metadata, changes, writes, bytes, ..Self::default() };
         let mut renumbered = HashMap::new();
         for series in series.into_iter().filter(|series| !series.runs.is_empty()) {
@@ -249,7 +252,9 @@ impl Stream {
     /// Keeps the data for whose cut and slot `keep` returns true.
     pub(crate) fn retain(&self, keep: impl Fn(u64, u8) -> bool) {
         self.change(|content| {
-            let (mut freed, mut removed, mut left) = (0, TimeRange::EMPTY, TimeRange::EMPTY);
+            let mut freed = 0;
+            let mut removed = TimeRange::EMPTY;
+            let mut left = TimeRange::EMPTY;
             for series in &mut content.series {
                 let before = series.run_bytes();
                 series.runs.retain(|run| {
@@ -301,7 +306,8 @@ impl Stream {
             })
             .collect();
         runs.sort_unstable_by(|a, b| content.index.pairs.compare(a.0, b.0));
-        let (mut out, mut key) = (RecordWriter::new(&self.external), Vec::new());
+        let mut out = RecordWriter::new(&self.external);
+        let mut key = Vec::new();
         for (labels, run) in runs {
             key.clear();
             record::put_key(&mut key, content.index.pairs.of(labels));

@@ -20,8 +20,10 @@ fn series(number: u32) -> Labels {
 }
 
 fn record(number: u32, time: i64, value: f64, is_histogram: bool) -> Vec<u8> {
-    let (mut out, mut points) = (RecordWriter::new(&tenant()), Vec::new());
-    let (positive_spans, positive_buckets) = (vec![Span { offset: 1, length: 1 }], vec![value]);
+    let mut out = RecordWriter::new(&tenant());
+    let mut points = Vec::new();
+    let positive_spans = vec![Span { offset: 1, length: 1 }];
+    let positive_buckets = vec![value];
     let histogram = FloatHistogram { count: value, sum: 1.5, positive_spans, positive_buckets, ..Default::default() };
     match is_histogram {
         true => point::put_histogram(&mut points, time, 0, &histogram),
@@ -57,7 +59,9 @@ proptest! {
         samples in vec((1..3u64, 0..500i64, prop::bool::weighted(0.03), 1..4u8), 0..600),
         from in 0..300i64,
     ) {
-        let (head, copy, mut expected) = (Head::new(0), Head::new(0), BTreeMap::new());
+        let head = Head::new(0);
+        let copy = Head::new(0);
+        let mut expected = BTreeMap::new();
         for (cut, time, is_histogram, value) in samples {
             head.add(cut, &record(0, time, value.into(), is_histogram), Slots::ALL).unwrap();
             let kept = expected.entry(time).or_insert((is_histogram, value));
@@ -127,7 +131,8 @@ fn each_series_is_in_one_slot() {
     let data: Vec<u8> = (0..200).flat_map(|number| record(number, 1, 1.0, false)).collect();
     let low: Slots = (0..64).collect();
     let counts = [low, Slots::ALL.difference(low)].map(|slots| {
-        let (head, mut share) = (Head::new(0), Vec::new());
+        let head = Head::new(0);
+        let mut share = Vec::new();
         copy_slots(&data, slots, &mut share).unwrap();
         head.add(1, &share, Slots::ALL).unwrap();
         head.streams()[0].usage().series
@@ -137,7 +142,8 @@ fn each_series_is_in_one_slot() {
 
 #[test]
 fn the_newest_exemplars_are_kept_once() {
-    let (head, mut out) = (Head::new(2), RecordWriter::new(&tenant()));
+    let head = Head::new(2);
+    let mut out = RecordWriter::new(&tenant());
     let exemplar = |timestamp| Exemplar { labels: Labels::from_pairs([("trace_id", "1")]), value: 0.5, timestamp };
     [3, 1, 3, 2].into_iter().for_each(|time| out.exemplar(&key(&series(1)), &exemplar(time)));
     head.add(1, &out.finish(), Slots::ALL).unwrap();
@@ -191,7 +197,8 @@ fn labels_are_sent_only_for_unknown_series() {
     assert_eq!(unknown, [id(&key(&series(1)))]);
     assert!(Head::new(0).add(1, &short, Slots::ALL).is_err());
     // The writer has got another sample meanwhile. It must not be added before the rest of its write.
-    let (mut copier, mut named) = (SeriesCopier::new(&unknown), Vec::new());
+    let mut copier = SeriesCopier::new(&unknown);
+    let mut named = Vec::new();
     assert!(copier.needs_labels(&short, Slots::ALL));
     copier.copy(&[data, record(1, 4, 1.0, false)].concat(), Slots::ALL, &mut named).unwrap();
     assert!(!copier.needs_labels(&short, Slots::ALL));
@@ -230,7 +237,8 @@ fn other_values_at_the_same_time_are_counted_and_repetitions_are_not() {
 fn a_selection_with_points_has_no_part_of_a_later_write() {
     let head = Head::new(0);
     head.add(1, &record(0, 10, 1.0, false), Slots::ALL).unwrap();
-    let (stream, mut budget) = (head.stream(&tenant()).unwrap(), 1_000);
+    let stream = head.stream(&tenant()).unwrap();
+    let mut budget = 1_000;
     let copied = stream.select_with_points(&[], TimeRange::ALL, Slots::ALL, crate::View::ALL, &mut budget);
     assert!(budget < 1_000);
     let too_large = stream.select_with_points(&[], TimeRange::ALL, Slots::ALL, crate::View::ALL, &mut 1);

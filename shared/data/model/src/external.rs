@@ -91,7 +91,8 @@ mod tests {
             own in prop::collection::btree_map("[a-e]", "[x-z]{0,2}", 0..5),
             external in prop::collection::btree_map("[a-e]", "[x-z]{1,2}", 0..5),
         ) {
-            let (own, external) = (Labels::from_pairs(own), Labels::from_pairs(external));
+            let own = Labels::from_pairs(own);
+            let external = Labels::from_pairs(external);
             let mut builder = LabelsBuilder::new(&own);
             external.iter().for_each(|(name, value)| { builder.set(name, value); });
             prop_assert_eq!(ExternalLabels::new(external).merge(&own), builder.build());

@@ -97,7 +97,8 @@ impl Labels {
     /// Returns the bytes of the names, in order. This is faster than [`Labels::iter`].
     #[inline]
     pub fn names(&self) -> impl Iterator<Item = &[u8]> {
-        let (packed, mut at) = (self.as_bytes(), 0);
+        let packed = self.as_bytes();
+        let mut at = 0;
         std::iter::from_fn(move || {
             let name = text_at(packed, at)?;
             at = text_at(packed, name.end)?.end;
@@ -108,10 +109,13 @@ impl Labels {
     /// Returns the value of a label, or `None` if the set does not have it.
     #[inline]
     pub fn get(&self, name: &str) -> Option<&str> {
-        let (packed, name, mut at) = (self.0.as_bytes(), name.as_bytes(), 0);
+        let packed = self.0.as_bytes();
+        let name = name.as_bytes();
+        let mut at = 0;
         loop {
             let place = text_at(packed, at)?;
-            let (value, own) = (text_at(packed, place.end)?, &packed[place]);
+            let value = text_at(packed, place.end)?;
+            let own = &packed[place];
             // Comparing first bytes and lengths is enough for nearly all other names.
             match own.first().cmp(&name.first()) {
                 Ordering::Greater => return None,
@@ -156,7 +160,8 @@ impl Labels {
         let packed = &*self.0;
         // Copy the remaining labels in runs of packed labels. Usually there is only one run.
         let mut runs: SmallVec<[&str; 8]> = SmallVec::new();
-        let (mut rest, mut run) = (packed, 0);
+        let mut rest = packed;
+        let mut run = 0;
         while let Some((before, name)) = Some(rest).zip(take_text(&mut rest)) {
             if drop(name, take_text(&mut rest).unwrap_or_default()) {
                 runs.push(&packed[run..packed.len() - before.len()]);
@@ -184,11 +189,13 @@ impl Labels {
         if other.is_empty() {
             return self.clone();
         }
-        let (own, mut at) = (self.as_bytes(), 0);
+        let own = self.as_bytes();
+        let mut at = 0;
         let mut packed = String::with_capacity(own.len() + other.0.len());
         for (name, value) in other.iter() {
             // Copy the labels before this one at once.
-            let (start, mut end) = (at, at);
+            let start = at;
+            let mut end = at;
             while let Some(place) = text_at(own, at).filter(|place| own[place.clone()] <= *name.as_bytes()) {
                 at = text_at(own, place.end).map_or(own.len(), |value| value.end);
                 end = if own[place] == *name.as_bytes() { end } else { at };
@@ -204,7 +211,9 @@ impl Labels {
     /// Calls `each` with the index and the value of each label of `next` that has another value than here. Returns false, possibly after
     /// some calls, if the sets have different names.
     pub fn changes_to<'a>(&self, next: &'a Self, mut each: impl FnMut(usize, &'a str)) -> bool {
-        let (mut old, mut new, mut index) = (self.as_bytes(), &*next.0, 0);
+        let mut old = self.as_bytes();
+        let mut new = &*next.0;
+        let mut index = 0;
         loop {
             let same = common_prefix(old, new.as_bytes());
             if same == old.len() || same == new.len() {
@@ -281,7 +290,8 @@ impl Ord for Labels {
     /// Compares sets like Prometheus: label by label, first the name and then the value. If one set is the beginning of the other, it is
     /// less.
     fn cmp(&self, other: &Self) -> Ordering {
-        let (a, b) = (self.as_bytes(), other.as_bytes());
+        let a = self.as_bytes();
+        let b = other.as_bytes();
         let same = common_prefix(a, b);
         if same == a.len() || same == b.len() {
             return a.len().cmp(&b.len());
@@ -410,7 +420,9 @@ impl LabelsTemplate {
 
     /// Replaces some values, given with their indices in ascending order. They must not be empty.
     pub fn replace<'a>(&mut self, changes: impl IntoIterator<Item = (usize, &'a str)>) {
-        let (out, mut copied, mut moved) = (&mut self.buffer, 0, 0);
+        let out = &mut self.buffer;
+        let mut copied = 0;
+        let mut moved = 0;
         out.clear();
         for change in changes.into_iter().map(Some).chain([None]) {
             let until = change.map_or(self.values.len(), |(index, _)| index);
@@ -529,7 +541,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_template_gives_the_same_sets_as_a_builder(rounds in prop::collection::vec(prop::collection::vec(prop::option::of("[aä]{1,140}"), 3), 1..6)) {
-            let (mut own, mut template) = ([("b", "1"), ("d", "2"), ("f", "3")], LabelsTemplate::default());
+            let mut own = [("b", "1"), ("d", "2"), ("f", "3")];
+            let mut template = LabelsTemplate::default();
             prop_assert!(!template.reset([("e", "")]) && !template.reset([("c", "1"), ("b", "1")]));
             prop_assert!(template.reset(own));
             for round in &rounds {
@@ -543,7 +556,8 @@ mod tests {
         #[test]
         fn changes_are_the_values_that_differ(a in pairs(), b in pairs(), has_same_names: bool) {
             let b = if has_same_names { a.iter().map(|(name, value)| (name.clone(), b.get(name).unwrap_or(value).clone())).collect() } else { b };
-            let ([old, new], mut found) = ([&a, &b].map(Labels::from_pairs), Vec::new());
+            let [old, new] = [&a, &b].map(Labels::from_pairs);
+            let mut found = Vec::new();
             let is_comparable = old.changes_to(&new, |at, value| found.push((at, value)));
             prop_assert_eq!(is_comparable, a.keys().eq(b.keys()));
             let differing = a.values().zip(b.values()).enumerate().filter(|(_, (a, b))| a != b);

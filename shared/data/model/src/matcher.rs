@@ -63,7 +63,8 @@ impl FromStr for Matcher {
     fn from_str(text: &str) -> Result<Self, String> {
         let parsed = || {
             let at = text.find(['=', '!'])?;
-            let (name, rest) = (text[..at].trim(), &text[at..]);
+            let name = text[..at].trim();
+            let rest = &text[at..];
             // `=` is the last one, because others begin with it.
             let operators = [MatchOp::Regex, MatchOp::NotRegex, MatchOp::NotEqual, MatchOp::Equal];
             let (op, value) =
@@ -99,7 +100,8 @@ impl Matcher {
     /// # Errors
     /// [`MatcherError::Regex`] if the expression is not valid or exceeds a limit.
     pub fn new(op: MatchOp, name: impl Into<String>, value: impl Into<String>) -> Result<Self, MatcherError> {
-        let (name, value) = (name.into(), value.into());
+        let name = name.into();
+        let value = value.into();
         let pattern = match op {
             MatchOp::Equal | MatchOp::NotEqual => None,
             MatchOp::Regex | MatchOp::NotRegex => match Pattern::new(&value) {

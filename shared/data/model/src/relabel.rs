@@ -230,7 +230,8 @@ impl RelabelConfig {
         let texts = [&self.target_label, &self.replacement_text];
         // A letter in another case can have three times as many bytes.
         let copies = 3 + texts.iter().map(|text| text.matches('$').count()).sum::<usize>();
-        let (size, fixed) = (labels.size_bytes(), texts.iter().map(|text| text.len() + 8).sum::<usize>());
+        let size = labels.size_bytes();
+        let fixed = texts.iter().map(|text| text.len() + 8).sum::<usize>();
         if self.action == RelabelAction::LabelMap {
             return size.saturating_mul(copies).saturating_add(labels.len() * fixed);
         }

@@ -91,7 +91,8 @@ const MIN_NORMAL: f64 = f64::MIN_POSITIVE;
 /// Returns whether two values differ by less than `epsilon`, relative to the sum of their magnitudes. Near zero, the smallest normal
 /// float is used instead of that sum. NaN is equal to NaN, but the stale marker is equal only to itself.
 pub fn almost_equal(a: f64, b: f64, epsilon: f64) -> bool {
-    let (a_stale, b_stale) = (crate::is_stale_nan(a), crate::is_stale_nan(b));
+    let a_stale = crate::is_stale_nan(a);
+    let b_stale = crate::is_stale_nan(b);
     if a_stale || b_stale {
         return a_stale && b_stale;
     }

@@ -20,7 +20,8 @@ impl TimeSet {
 
     /// Returns the parts of `range` that are not in the set.
     pub fn outside(&self, range: TimeRange) -> Self {
-        let (mut parts, mut next) = (Vec::new(), Some(range.mint));
+        let mut parts = Vec::new();
+        let mut next = Some(range.mint);
         for own in self.0.iter().filter(|own| own.overlaps(range)) {
             parts.extend(next.filter(|next| *next < own.mint).map(|next| TimeRange::new(next, own.mint - 1)));
             next = own.maxt.checked_add(1);

@@ -56,7 +56,8 @@ fn dedup(c: &mut Criterion) {
         });
         both.collect()
     };
-    let (even, missing) = (two(i64::MAX), two(1_000));
+    let even = two(i64::MAX);
+    let missing = two(1_000);
     let mut group = c.benchmark_group("read");
     group.throughput(Throughput::Elements(one.len() as u64 * SAMPLES as u64));
     for (name, series, dedup) in [
@@ -83,7 +84,8 @@ fn dedup(c: &mut Criterion) {
 }
 
 fn labels(i: usize) -> Labels {
-    let (pod, job) = (format!("pod-{:05}", i / 4), format!("job-{}", i / 1_000));
+    let pod = format!("pod-{:05}", i / 4);
+    let job = format!("job-{}", i / 1_000);
     let code = ["200", "404", "500", "503"][i % 4];
     let fixed = [("__name__", "http_requests_total"), ("cluster", "europe-west-1"), ("namespace", "production")];
     Labels::from_pairs(fixed.into_iter().chain([("code", code), ("job", &job), ("method", "GET"), ("pod", &pod)]))

@@ -98,7 +98,8 @@ impl AggrChunk {
             ChunkData::Raw(raw) if deleted.iter().any(|deleted| deleted.overlaps(self.range())) => raw,
             _ => return Ok(vec![self]),
         };
-        let (mut all, mut left) = (Samples::default(), Samples::default());
+        let mut all = Samples::default();
+        let mut left = Samples::default();
         raw.decode(TimeRange::ALL, &mut all)?;
         let is_left = |t: i64| !deleted.iter().any(|deleted| deleted.contains(t));
         for (i, t) in all.timestamps.iter().enumerate().filter(|(_, t)| is_left(**t)) {
@@ -150,8 +151,10 @@ impl AggrChunk {
     /// # Errors
     /// [`EncodeError`] if the buckets and spans of a histogram are inconsistent.
     pub fn pack(samples: &Samples) -> Result<Vec<Self>, EncodeError> {
-        let (times, others) = (&samples.timestamps, &samples.histogram_timestamps);
-        let (mut float, mut histogram) = (0, 0);
+        let times = &samples.timestamps;
+        let others = &samples.histogram_timestamps;
+        let mut float = 0;
+        let mut histogram = 0;
         let mut packed = Vec::new();
         let has_starts = |starts: &[i64], run: &Range<usize>| {
             starts.get(run.clone()).is_some_and(|starts| starts.iter().any(|start| *start != 0))
@@ -216,7 +219,8 @@ fn encode(
     out: &mut Vec<AggrChunk>,
 ) -> Result<(), EncodeError> {
     if encoding.is_float() {
-        let (times, values) = (&samples.timestamps[run.clone()], &samples.values[run.clone()]);
+        let times = &samples.timestamps[run.clone()];
+        let values = &samples.values[run.clone()];
         let starts = samples.start_timestamps.get(run).unwrap_or_default();
         let chunk = match encoding {
             Encoding::Xor2 => Chunk::encode_xor2(times, values, starts),
@@ -225,7 +229,8 @@ fn encode(
         push(times, [chunk], out);
         return Ok(());
     }
-    let (times, values) = (&samples.histogram_timestamps[run.clone()], &samples.histograms[run.clone()]);
+    let times = &samples.histogram_timestamps[run.clone()];
+    let values = &samples.histograms[run.clone()];
     let starts = samples.histogram_start_timestamps.get(run).unwrap_or_default();
     let floats = || match encoding.has_starts() {
         true => Chunk::encode_float_histograms_st(times, values, starts),
@@ -340,7 +345,8 @@ mod tests {
         fn encoded_samples_can_be_decoded_unchanged(
             runs in proptest::collection::vec((0u8..3, 1usize..300, prop_oneof![2 => Just(0), 1 => Just(5)]), 0..6),
         ) {
-            let (mut samples, mut t) = (Samples::default(), 0);
+            let mut samples = Samples::default();
+            let mut t = 0;
             for (kind, len, start) in runs {
                 for _ in 0..len {
                     t += 15_000;

@@ -109,7 +109,8 @@ mod tests {
             let (timestamps, values) = pairs.iter().copied().unzip();
             Samples { timestamps, values, ..Samples::default() }
         };
-        let (mut total, mut out) = (CounterTotal::default(), Samples::default());
+        let mut total = CounterTotal::default();
+        let mut out = Samples::default();
         // The total of the chunk is 20 and its last raw value 5, so the chunk contains a reset.
         total.add_chunk(chunk(&[(10, 15.0), (20, 20.0), (20, 5.0)]), TimeRange::ALL, &mut out);
         total.add_chunk(chunk(&[(30, 8.0), (40, f64::NAN), (50, 2.0)]), TimeRange::ALL, &mut out);

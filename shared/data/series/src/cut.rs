@@ -43,7 +43,10 @@ fn windows(all: &Aggregated, kept: TimeRange, has_end: bool, resolution: i64) ->
         range = times.fold(range, |range, t| range.union(TimeRange::new(*t, *t)));
         encode(&samples)
     };
-    let (count, sum, min, max) = (plain(&all.count)?, plain(&all.sum)?, plain(&all.min)?, plain(&all.max)?);
+    let count = plain(&all.count)?;
+    let sum = plain(&all.sum)?;
+    let min = plain(&all.min)?;
+    let max = plain(&all.max)?;
     let mut totals = Samples::default();
     all.counter.iter().try_for_each(|chunk| chunk.decode_counter(kept, &mut totals))?;
     // A counter begins with the time of its first raw sample. Without it, a reader would take the samples of a finer resolution for late ones.
@@ -103,12 +106,14 @@ mod tests {
 
     #[test]
     fn deleted_times_are_in_no_part_and_counters_keep_their_growth() {
-        let (mut floats, mut histograms) = (Samples::default(), Samples::default());
+        let mut floats = Samples::default();
+        let mut histograms = Samples::default();
         for minute in 0..2_000 {
             // The counter is reset twice.
             let value = (minute % 900) as f64;
             floats.push(minute * MINUTE, value);
-            let (positive_spans, positive_buckets) = (vec![Span { offset: 0, length: 1 }], vec![value]);
+            let positive_spans = vec![Span { offset: 0, length: 1 }];
+            let positive_buckets = vec![value];
             let histogram =
                 FloatHistogram { count: value, positive_spans, positive_buckets, ..FloatHistogram::default() };
             histograms.push_histogram(minute * MINUTE, Arc::new(histogram));

@@ -133,7 +133,8 @@ impl<'a> Cursor<'a> {
 
 impl<'a> Pair<'a> {
     fn new(a: Cursor<'a>, b: Cursor<'a>) -> Self {
-        let (mut a, mut b) = (a, b);
+        let mut a = a;
+        let mut b = b;
         // A nested pair has no current sample until it has been advanced once.
         a.seek(i64::MIN);
         b.seek(i64::MIN);
@@ -164,7 +165,8 @@ impl<'a> Pair<'a> {
         let after = self.last_t.map_or(i64::MIN, |t| t.saturating_add(1));
         self.a.seek(after.saturating_add(self.penalty_a));
         self.b.seek(after.saturating_add(self.penalty_b));
-        let (ta, tb) = (self.a.at().map(|(t, _)| t), self.b.at().map(|(t, _)| t));
+        let ta = self.a.at().map(|(t, _)| t);
+        let tb = self.b.at().map(|(t, _)| t);
         match (ta, tb) {
             (None, None) => {
                 self.use_a = false;

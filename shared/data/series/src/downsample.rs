@@ -30,7 +30,8 @@ pub fn downsample_raw(samples: &Samples, resolution: i64) -> Result<Vec<AggrChun
     let joined = deltas::joined(&samples.histogram_timestamps, &samples.histograms);
     let own = (&samples.histogram_timestamps, &samples.histograms);
     let (others, all_histograms) = joined.as_ref().map_or(own, |(times, all)| (times, all));
-    let (mut float, mut histogram) = (0, 0);
+    let mut float = 0;
+    let mut histogram = 0;
     while float < times.len() || histogram < others.len() {
         let next = others.get(histogram);
         let end = float + times[float..].partition_point(|t| next.is_none_or(|next| t < next));
@@ -101,7 +102,8 @@ fn batches(times: &[i64], resolution: i64) -> impl Iterator<Item = std::ops::Ran
 fn floats(times: &[i64], values: &[f64], resolution: i64, out: &mut Vec<AggrChunk>) {
     // Usually only the last sample is a stale marker.
     let count = values.iter().rposition(|value| !is_stale_nan(*value)).map_or(0, |last| last + 1);
-    let (times, values) = (&times[..count], &values[..count]);
+    let times = &times[..count];
+    let values = &values[..count];
     if !are_finite(values) && values.iter().copied().any(is_stale_nan) {
         let good = times.iter().zip(values).filter(|(_, value)| !is_stale_nan(**value));
         let (times, values): (Vec<i64>, Vec<f64>) = good.map(|(t, value)| (*t, *value)).unzip();
@@ -159,7 +161,9 @@ impl Window {
     #[inline(never)]
     fn new(values: &[f64], before: Counted) -> Self {
         let mut counter = before;
-        let (mut sum, mut min, mut max) = (0.0, f64::INFINITY, f64::NEG_INFINITY);
+        let mut sum = 0.0;
+        let mut min = f64::INFINITY;
+        let mut max = f64::NEG_INFINITY;
         for value in values.iter().copied() {
             sum += value;
             if value < min {
@@ -188,7 +192,8 @@ impl Windows {
         let most = (last_time.saturating_sub(times[0]) / resolution) as usize;
         let mut out = Self::with_capacity(most.saturating_add(2).min(times.len()));
         let mut counter = Counted::NONE;
-        let (mut begin, mut count) = (0, 1);
+        let mut begin = 0;
+        let mut count = 1;
         while begin < times.len() {
             // The window must not reach beyond the chunk, because it would overlap the next one.
             let end = window_end(times[begin], resolution).min(last_time);
@@ -244,13 +249,15 @@ fn float_chunk(times: &[i64], values: &[f64], resolution: i64) -> AggrChunk {
 }
 
 fn chunk(times: &[i64], parts: Aggregated) -> AggrChunk {
-    let (mint, maxt) = (times.first().copied().unwrap_or(0), times.last().copied().unwrap_or(0));
+    let mint = times.first().copied().unwrap_or(0);
+    let maxt = times.last().copied().unwrap_or(0);
     AggrChunk { mint, maxt, data: ChunkData::Aggregated(Box::new(parts)), source: None }
 }
 
 /// Decodes an aggregate of several chunks. Stale markers and samples that are out of order are omitted.
 fn read<'a>(chunks: impl Iterator<Item = Option<&'a Chunk>>) -> Result<Samples, ChunkError> {
-    let (mut out, mut part) = (Samples::default(), Samples::default());
+    let mut out = Samples::default();
+    let mut part = Samples::default();
     for chunk in chunks.flatten() {
         part.clear();
         chunk.decode(TimeRange::ALL, &mut part)?;
@@ -331,7 +338,9 @@ fn aggregates(chunks: &[AggrChunk], resolution: i64) -> Result<Option<AggrChunk>
         max: part(read(parts.clone().map(|parts| parts.max.as_ref()))?, |windows| windows.max),
         counter: None,
     };
-    let (mut total, mut totals, mut samples) = (Total::default(), Samples::default(), Samples::default());
+    let mut total = Total::default();
+    let mut totals = Samples::default();
+    let mut samples = Samples::default();
     let mut start = i64::MAX;
     for counter in parts.filter_map(|parts| parts.counter.as_ref()) {
         samples.clear();
@@ -352,7 +361,8 @@ fn aggregates(chunks: &[AggrChunk], resolution: i64) -> Result<Option<AggrChunk>
     } else if start < i64::MAX {
         out.counter = Some(Chunk::encode_xor(&[start], &[f64::NAN]));
     }
-    let (mint, maxt) = (range.mint, range.maxt);
+    let mint = range.mint;
+    let maxt = range.maxt;
     Ok((!range.is_empty()).then(|| AggrChunk { mint, maxt, data: ChunkData::Aggregated(Box::new(out)), source: None }))
 }
 
@@ -369,7 +379,9 @@ mod tests {
                 prop_oneof![4 => -5.0..5.0, 1 => prop::sample::select(vec![0.0, -0.0, f64::NAN, f64::INFINITY])],
             ), 1..60),
         ) {
-            let (mut t, mut counter, mut expected) = (0, None, std::collections::BTreeMap::new());
+            let mut t = 0;
+            let mut counter = None;
+            let mut expected = std::collections::BTreeMap::new();
             let (times, values): (Vec<i64>, Vec<f64>) = samples.into_iter().map(|(distance, value): (i64, f64)| {
                 t += distance;
                 if !value.is_nan() {

@@ -203,7 +203,9 @@ impl LabelRewriter {
         if self.order != Order::Added || !self.stack.is_empty() {
             return None;
         }
-        let (mut last, mut merged, mut is_expected) = ("", 0, true);
+        let mut last = "";
+        let mut merged = 0;
+        let mut is_expected = true;
         let kept = labels.without_pairs(|name, value| {
             if !self.dropped.iter().any(|label| label == name) {
                 last = name;
@@ -248,7 +250,8 @@ impl LabelRewriter {
             out.push(series);
             return Ok(());
         }
-        let (own, lost) = (series.labels.without(is_dropped), series.labels.only(is_dropped));
+        let own = series.labels.without(is_dropped);
+        let lost = series.labels.only(is_dropped);
         let leading =
             if self.order == Order::Unsorted { Labels::empty() } else { own.only(|name| *name < *self.bound) };
         while self.stack.last().is_some_and(|run| !is_prefix(&run.leading, &leading)) {

@@ -44,7 +44,8 @@ mod tests {
             list.iter().for_each(|(time, value)| samples.push_with_start(*time, *value, 0));
             AggrChunk::pack(&samples).unwrap()
         };
-        let (mut chunks, mut all) = (lists.map(pack).concat(), Samples::default());
+        let mut chunks = lists.map(pack).concat();
+        let mut all = Samples::default();
         chunks.sort_by_key(|chunk| chunk.mint);
         for chunk in merge_overlaps(&chunks).unwrap() {
             let ChunkData::Raw(raw) = chunk.data else { panic!("not raw") };
@@ -55,8 +56,8 @@ mod tests {
 
     #[test]
     fn the_order_of_blocks_does_not_decide_between_equal_times() {
-        let (one, other) =
-            ([(0, 1.0), (10, STALE), (20, -2.0), (30, f64::NAN)], [(0, 5.0), (10, 1.0), (20, -3.0), (30, -1.0)]);
+        let one = [(0, 1.0), (10, STALE), (20, -2.0), (30, f64::NAN)];
+        let other = [(0, 5.0), (10, 1.0), (20, -3.0), (30, -1.0)];
         assert_eq!([merged([&one, &other]), merged([&other, &one])], ["[5.0, 1.0, -2.0, -1.0]"; 2]);
     }
 

@@ -158,7 +158,8 @@ impl SeriesReader {
         // The engine handles counter resets in raw data exactly. Counter chunks of downsampled data contain totals,
         // which must be continued across chunks, including the raw chunks between them.
         if chunks.clone().any(|chunk| self.reading.is_total(chunk)) {
-            let (mut floats, mut histograms) = (CounterTotal::default(), CounterTotal::default());
+            let mut floats = CounterTotal::default();
+            let mut histograms = CounterTotal::default();
             for chunk in chunks {
                 let mut samples = Samples::default();
                 self.reading.read(chunk, TimeRange::ALL, &mut samples)?;

@@ -95,7 +95,8 @@ impl Reading {
         };
         // The windows that end in `range`.
         let end = window_start(range.maxt.saturating_add(1)).saturating_sub(1);
-        let (floats, histograms) = (out.timestamps.len(), out.histogram_timestamps.len());
+        let floats = out.timestamps.len();
+        let histograms = out.histogram_timestamps.len();
         self.read_stored(parts, TimeRange::new(window_start(range.mint), end), out)?;
         if !self.is_counter() {
             move_to_window_ends(&mut out.timestamps[floats..]);
@@ -120,7 +121,8 @@ impl Reading {
             Self::Sum => read(&parts.sum, out)?,
             Self::Counter | Self::Resets => parts.counter.iter().try_for_each(|counter| decode_totals(counter, out))?,
             Self::Average | Self::WeightedAverage => {
-                let (mut sums, mut counts) = (Samples::default(), Samples::default());
+                let mut sums = Samples::default();
+                let mut counts = Samples::default();
                 read(&parts.sum, &mut sums)?;
                 read(&parts.count, &mut counts)?;
                 average(&sums, &counts, out);

@@ -23,7 +23,8 @@ proptest! {
     fn totals_over_all_windows_are_those_of_the_samples(
         samples in prop::collection::vec((1i64..400, 0u32..1_000, prop::bool::weighted(0.02)), 1..3_000),
     ) {
-        let (mut raw, mut t) = (Samples::default(), 1_767_225_600_000);
+        let mut raw = Samples::default();
+        let mut t = 1_767_225_600_000;
         for (distance, value, stale) in &samples {
             t += distance * 1_000;
             raw.push(t, if *stale { f64::from_bits(STALE_NAN_BITS) } else { f64::from(*value) });
@@ -37,7 +38,8 @@ proptest! {
             let sum = |func: &str| read_as(func, &chunks).values.iter().sum::<f64>();
             prop_assert_eq!(sum("count_over_time"), good.len() as f64);
             prop_assert_eq!(sum("sum_over_time"), good.iter().sum::<f64>());
-            let (least, greatest) = (read_as("min_over_time", &chunks).values, read_as("max_over_time", &chunks).values);
+            let least = read_as("min_over_time", &chunks).values;
+            let greatest = read_as("max_over_time", &chunks).values;
             prop_assert_eq!(least.into_iter().reduce(f64::min), good.iter().copied().reduce(f64::min));
             prop_assert_eq!(greatest.into_iter().reduce(f64::max), good.iter().copied().reduce(f64::max));
             let totals = read_as("increase", &chunks).values;
@@ -151,7 +153,8 @@ fn counters_of_histograms_are_raw_values_that_decrease_only_between_chunks() {
 fn nan_at_the_ends_of_a_stored_counter_is_no_reset() {
     let chunk = |number: i64, totals: [f64; 4]| {
         let times = [7_000, 299_999, 590_000, 590_000].map(|t| t + number * 600_000);
-        let (count, counter) = (Chunk::encode_xor(&times[1..3], &[5.0; 2]), Chunk::encode_xor(&times, &totals));
+        let count = Chunk::encode_xor(&times[1..3], &[5.0; 2]);
+        let counter = Chunk::encode_xor(&times, &totals);
         let parts = Aggregated { count: Some(count), counter: Some(counter), ..Aggregated::default() };
         AggrChunk { mint: times[1], maxt: times[2], data: ChunkData::Aggregated(Box::new(parts)), source: None }
     };

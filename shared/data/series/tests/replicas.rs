@@ -71,7 +71,8 @@ fn increase(samples: &[(i64, f64)], end: i64, window: i64) -> Option<f64> {
     let start = end - window;
     let inside = samples.iter().filter(|(t, value)| *t > start && *t <= end && !is_stale_marker(*value));
     let inside: Vec<(i64, f64)> = inside.copied().collect();
-    let (first, last) = (*inside.first()?, *inside.last()?);
+    let first = *inside.first()?;
+    let last = *inside.last()?;
     if inside.len() < 2 {
         return None;
     }
@@ -79,7 +80,8 @@ fn increase(samples: &[(i64, f64)], end: i64, window: i64) -> Option<f64> {
     let growth = last.1 - first.1 + resets;
     let sampled = (last.0 - first.0) as f64;
     let average = sampled / (inside.len() - 1) as f64;
-    let (mut before, mut after) = ((first.0 - start) as f64, (end - last.0) as f64);
+    let mut before = (first.0 - start) as f64;
+    let mut after = (end - last.0) as f64;
     if before >= average * 1.1 {
         before = average / 2.0;
     }

@@ -155,7 +155,8 @@ fn indices(c: &mut Criterion) {
     let (index, refs) = index();
     let toc = Toc::decode(&index).unwrap();
     let part = |range: std::ops::Range<u64>| index.slice(range.start as usize..range.end as usize);
-    let (symbols_part, table_part) = (part(toc.symbols_range()), part(toc.postings_table_range(index.len() as u64)));
+    let symbols_part = part(toc.symbols_range());
+    let table_part = part(toc.postings_table_range(index.len() as u64));
     let symbols = Symbols::decode(symbols_part.clone(), IndexVersion::V2).unwrap();
     let table = PostingsOffsets::decode(table_part.clone(), toc.postings_end()).unwrap();
     let mut group = c.benchmark_group("index");

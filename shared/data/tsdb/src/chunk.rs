@@ -56,7 +56,8 @@ impl Chunk {
     ) -> Result<(), ChunkError> {
         let mut chunks = chunks.into_iter().fuse();
         while let Some(first) = chunks.next() {
-            let (mut group, mut count) = ([first; 4], 1);
+            let mut group = [first; 4];
+            let mut count = 1;
             for chunk in chunks.by_ref().take(3) {
                 group[count] = chunk;
                 count += 1;

@@ -252,7 +252,8 @@ impl<'a> Cursor<'a> {
     #[inline]
     pub(crate) fn checksum_of(&mut self, content: &[u8]) -> Result<(), FormatError> {
         let at = self.at;
-        let (stored, computed) = (self.u32()?, crc32c(content));
+        let stored = self.u32()?;
+        let computed = crc32c(content);
         // A fuzzer cannot guess checksums, so that it could not test anything after this check.
         if stored == computed || cfg!(fuzzing) {
             return Ok(());

@@ -107,7 +107,9 @@ fn walk<C: Counts>(
     }
     let layout = Layout::read(bits)?;
     check_work(&layout, count, bits.left())?;
-    let (mut t, mut delta, mut before) = (varbit::read_int(bits)?, 0i64, 0i64);
+    let mut t = varbit::read_int(bits)?;
+    let mut delta = 0i64;
+    let mut before = 0i64;
     let mut counts = C::first(bits, bucket_count(&layout.positive), bucket_count(&layout.negative))?;
     for i in 0..count {
         if i > 0 {

@@ -130,7 +130,8 @@ impl SegmentChunk {
     /// The errors of [`StoredChunk::new`].
     #[inline]
     pub fn into_opened(mut self) -> Result<StoredChunk, ChunkError> {
-        let (encoding, len) = (self.encoding(), self.data_len());
+        let encoding = self.encoding();
+        let len = self.data_len();
         self.stored.advance(self.data);
         self.stored.truncate(len);
         StoredChunk::new(encoding, self.stored)

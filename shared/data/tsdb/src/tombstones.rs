@@ -96,7 +96,8 @@ mod tests {
     #[test]
     fn ranges_that_touch_are_merged_and_can_be_read_back() {
         let mut stones = Tombstones::default();
-        let (a, b) = (SeriesRef(7), SeriesRef(300));
+        let a = SeriesRef(7);
+        let b = SeriesRef(300);
         for (mint, maxt) in [(10, 20), (40, 50), (-9, -5), (21, 22), (24, 30), (5, 1)] {
             stones.add(a, TimeRange::new(mint, maxt));
         }

@@ -11,7 +11,8 @@ const LAST: usize = WIDTHS.len() - 1;
 fn read(bits: &mut BitReader<'_>) -> Result<(u64, u32), EndOfData> {
     let word = bits.peek();
     let ones = (word.leading_ones() as usize).min(LAST);
-    let (prefix, width) = (if ones == LAST { LAST } else { ones + 1 }, WIDTHS[ones]);
+    let prefix = if ones == LAST { LAST } else { ones + 1 };
+    let width = WIDTHS[ones];
     if prefix as u32 + width <= MIN_PEEKED {
         bits.skip(prefix + width as usize)?;
         return Ok((word << prefix, width));
@@ -39,11 +40,15 @@ pub(crate) fn read_int(bits: &mut BitReader<'_>) -> Result<i64, EndOfData> {
 /// Reads four signed numbers if each has at most nine bits. That needs one load and no branch for each number, which is twice as fast.
 #[inline(always)]
 pub(crate) fn read_four_small(bits: &mut BitReader<'_>) -> Option<[i64; 4]> {
-    let (mut word, mut len, mut all_ones, mut numbers) = (bits.peek(), 0, 0, [0; 4]);
+    let mut word = bits.peek();
+    let mut len = 0;
+    let mut all_ones = 0;
+    let mut numbers = [0; 4];
     for number in &mut numbers {
         // These numbers have three bits for each one in their prefix.
         let ones = word.leading_ones();
-        let (own, limit) = (4 * ones + 1, 1u64.wrapping_shl(3 * ones));
+        let own = 4 * ones + 1;
+        let limit = 1u64.wrapping_shl(3 * ones);
         let raw = word.rotate_left(own) & (limit - 1);
         *number = raw.wrapping_sub(if raw > limit / 2 { limit } else { 0 }) as i64;
         (word, len, all_ones) = (word.wrapping_shl(own), len + own as usize, all_ones | ones);
@@ -124,11 +129,13 @@ mod tests {
     #[test]
     fn four_small_numbers_are_read_at_once_and_others_are_left() {
         for value in -300..300 {
-            let (numbers, mut writer) = ([value / 70, value, 0, -value / 9], BitWriter::default());
+            let numbers = [value / 70, value, 0, -value / 9];
+            let mut writer = BitWriter::default();
             writer.bits(0, 7);
             numbers.iter().for_each(|number| write_int(&mut writer, *number));
             let bytes = writer.into_bytes();
-            let (mut one, mut four) = (BitReader { bytes: &bytes, at: 7 }, BitReader { bytes: &bytes, at: 7 });
+            let mut one = BitReader { bytes: &bytes, at: 7 };
+            let mut four = BitReader { bytes: &bytes, at: 7 };
             let expected = (-255..=256).contains(&value).then(|| numbers.map(|_| read_int(&mut one).unwrap()));
             assert_eq!((read_four_small(&mut four), four.at), (expected, one.at), "{value}");
             assert_eq!(read_four_small(&mut BitReader { bytes: &bytes[..bytes.len() - 1], at: 7 }), None);

@@ -95,7 +95,8 @@ fn samples(data: &[u8], maxt: i64, order: Order, times: &mut [i64], values: &mut
         #[inline(always)]
         || on_time(&mut bits, &mut sample, maxt, &mut times[2..], &mut values[2..]),
     );
-    let (times, values) = (&mut times[done..], &mut values[done..]);
+    let times = &mut times[done..];
+    let values = &mut values[done..];
     let (read, result) = vectorized(
         #[inline(always)]
         move || others(bits, sample, maxt, order, times, values),
@@ -443,7 +444,8 @@ impl XorWriter {
             && leading >= l
             && trailing >= t
         {
-            let (significant, width) = (xor >> t, 64 - l - t);
+            let significant = xor >> t;
+            let width = 64 - l - t;
             // One write is faster than two.
             if same.1 + width <= 64 {
                 bits.bits(same.0 << width | significant, same.1 + width);

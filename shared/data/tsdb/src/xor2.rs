@@ -127,7 +127,8 @@ impl Reader<'_> {
             if read == end {
                 continue;
             }
-            let (times, values) = (&mut columns.times[read..end], &mut columns.values[read..end]);
+            let times = &mut columns.times[read..end];
+            let values = &mut columns.values[read..end];
             let (more, result) = match &mut columns.starts {
                 Some(starts) if fields => {
                     let before = starts.len();
@@ -300,7 +301,9 @@ pub(crate) fn encode(timestamps: &[i64], values: &[f64], starts: &[i64]) -> Vec<
     bytes.push(starts.byte());
     let mut bits = BitWriter::new(bytes);
     let mut writer = XorWriter::default();
-    let (mut before, mut delta, mut last) = (0i64, 0i64, 0u64);
+    let mut before = 0i64;
+    let mut delta = 0i64;
+    let mut last = 0u64;
     for (i, (t, value)) in timestamps.iter().zip(values).enumerate() {
         let value = value.to_bits();
         let stale = value == STALE_NAN_BITS;

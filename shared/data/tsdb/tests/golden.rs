@@ -48,7 +48,8 @@ impl Index {
     fn series(&self) -> BTreeMap<SeriesRef, (Vec<(String, String)>, SeriesEntry)> {
         let bytes = range(&self.bytes, self.toc.series_range());
         let mut section = series::SeriesSection::new(&bytes, self.toc.series, IndexVersion::V2);
-        let (mut all, mut entry) = (BTreeMap::new(), SeriesEntry::default());
+        let mut all = BTreeMap::new();
+        let mut entry = SeriesEntry::default();
         while let Some(reference) = section.next(&mut entry).unwrap() {
             let text = |symbol| self.symbols.get(symbol).unwrap().to_owned();
             let labels = entry.labels.iter().map(|(name, value)| (text(name), text(value))).collect();
@@ -166,7 +167,8 @@ fn rewritten_blocks_are_identical() {
 #[test]
 #[ignore = "needs ../shared/golden"]
 fn all_chunks_are_readable_and_have_the_times_in_the_index() {
-    let (mut raw, mut aggregated) = (0, 0);
+    let mut raw = 0;
+    let mut aggregated = 0;
     for block in blocks() {
         let index = Index::open(&block);
         let segment = Bytes::from(std::fs::read(block.join("chunks").join(segment::file_name(0))).unwrap());

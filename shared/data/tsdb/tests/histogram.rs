@@ -42,8 +42,10 @@ fn arb_run() -> impl Strategy<Value = Vec<(i64, FloatHistogram)>> {
     let sample = (step, grow, -1e6..1e6f64, 0..40u8);
     (arb_layout(), any::<bool>(), proptest::collection::vec(sample, 1..200)).prop_map(|(layout, gauge, steps)| {
         let buckets = |spans: &[Span]| spans.iter().map(|span| span.length as usize).sum::<usize>();
-        let (positive, negative) = (buckets(&layout.positive_spans), buckets(&layout.negative_spans));
-        let (mut t, mut total) = (-5_000i64, 0u64);
+        let positive = buckets(&layout.positive_spans);
+        let negative = buckets(&layout.negative_spans);
+        let mut t = -5_000i64;
+        let mut total = 0u64;
         let sample = |(step, grow, sum, kind)| {
             t += step;
             if kind == 0 {

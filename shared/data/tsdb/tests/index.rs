@@ -176,7 +176,8 @@ fn a_series_is_read_with_the_chunks_that_overlap() {
 
 #[test]
 fn foreign_and_corrupt_headers_are_distinguished() {
-    let (symbols, table) = (symbols(&["a".to_owned(), "b".to_owned()]), table(&entries()));
+    let symbols = symbols(&["a".to_owned(), "b".to_owned()]);
+    let table = table(&entries());
     let file = IndexHeader::encode(IndexVersion::V2, 1_000_000, &symbols, &table);
     let read = IndexHeader::decode(file.clone().into()).unwrap();
     assert_eq!((read.version, read.postings_table), (IndexVersion::V2, 1_000_000));
@@ -344,7 +345,8 @@ proptest! {
             }
         }
         let [whole, parts] = writers;
-        let (expected, found) = (whole.finish().unwrap(), parts.finish_with(runs.iter().map(|run| &run[..]).collect()).unwrap());
+        let expected = whole.finish().unwrap();
+        let found = parts.finish_with(runs.iter().map(|run| &run[..]).collect()).unwrap();
         prop_assert!(expected == found);
     }
 
@@ -355,7 +357,8 @@ proptest! {
         let mut symbols: std::collections::BTreeSet<&str> = pods.iter().map(String::as_str).collect();
         symbols.extend(["job", "j", "pod"]);
         let mut writer = IndexWriter::new(Vec::new(), symbols).unwrap();
-        let (mut at, mut end) = (8, -1000);
+        let mut at = 8;
+        let mut end = -1000;
         let mut written = vec![];
         for labels in &sets {
             let metas: Vec<ChunkMeta> = chunks.iter().map(|(gap, len, size)| {

@@ -51,7 +51,8 @@ fn recorded_chunks_hold_the_samples_that_prometheus_lists() {
 
 /// Encodes samples with start timestamps.
 fn encode(encoding: Encoding, samples: &Samples) -> Vec<Chunk> {
-    let (times, histograms) = (&samples.histogram_timestamps, &samples.histograms);
+    let times = &samples.histogram_timestamps;
+    let histograms = &samples.histograms;
     let starts = &samples.histogram_start_timestamps;
     match encoding {
         Encoding::HistogramSt => Chunk::encode_histograms_st(times, histograms, starts).unwrap(),
@@ -103,7 +104,8 @@ fn arb_samples() -> impl Strategy<Value = Samples> {
     let start = prop_oneof![20 => Just(0i64), 1 => Just(1), 2 => Just(2), 1 => any::<i64>()];
     let samples = proptest::collection::vec((step, value, start), 0..260);
     (-1_000_000_000_000i64..2_000_000_000_000, any::<bool>(), samples).prop_map(|(first, known, steps)| {
-        let (mut t, mut start) = (first, if known { first - 5_000 } else { 0 });
+        let mut t = first;
+        let mut start = if known { first - 5_000 } else { 0 };
         let mut samples = Samples::default();
         for (step, value, change) in steps {
             start = match change {

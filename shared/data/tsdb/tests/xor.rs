@@ -31,7 +31,9 @@ fn scraped_samples() -> impl Strategy<Value = (Vec<i64>, Vec<f64>)> {
     let late = prop_oneof![9 => Just(0i64), 1 => 1i64..5];
     let increase = prop_oneof![Just(0.0), (1..50).prop_map(f64::from), 0.0..1e9];
     proptest::collection::vec((1usize..70, late, increase), 1..5).prop_map(|runs| {
-        let (mut t, mut value, mut all) = (1_700_000_000_000, 1e6, Vec::new());
+        let mut t = 1_700_000_000_000;
+        let mut value = 1e6;
+        let mut all = Vec::new();
         for (len, late, increase) in runs {
             t += late;
             for _ in 0..len {
@@ -67,13 +69,15 @@ proptest! {
     ) {
         let mut chunks = Vec::from_iter(all.iter().map(|(times, values)| Chunk::encode_xor_tight(times, values)));
         if let Some(chunk) = chunks.get_mut(damaged) {
-            let (mut data, bit) = (chunk.data.to_vec(), bit.index(8 * chunk.data.len()));
+            let mut data = chunk.data.to_vec();
+            let bit = bit.index(8 * chunk.data.len());
             if is_cut { data.truncate(bit / 8) } else { data[bit / 8] ^= 1 << (bit % 8) }
             chunk.data = data.into();
         }
         let from = 1_700_000_000_000 + from;
         for range in [TimeRange::ALL, TimeRange::new(from, from + length)] {
-            let (mut single, mut several) = (Samples::default(), Samples::default());
+            let mut single = Samples::default();
+            let mut several = Samples::default();
             let expected = chunks.iter().try_for_each(|chunk| chunk.decode(range, &mut single));
             prop_assert_eq!(Chunk::decode_all(&chunks, range, &mut several), expected);
             prop_assert_eq!(&several.timestamps, &single.timestamps);
@@ -103,7 +107,8 @@ proptest! {
 
     #[test]
     fn samples_on_time_are_read_up_to_any_time((timestamps, values) in scraped_samples(), length in 0i64..2_000_000) {
-        let (chunk, maxt) = (Chunk::encode_xor(&timestamps, &values), timestamps[0] + length);
+        let chunk = Chunk::encode_xor(&timestamps, &values);
+        let maxt = timestamps[0] + length;
         for maxt in [maxt, maxt - length % 15_000, i64::MAX] {
             let mut out = Samples::default();
             chunk.decode(TimeRange::new(i64::MIN, maxt), &mut out).unwrap();
@@ -148,7 +153,8 @@ fn unsorted_timestamps_are_rejected() {
         // The encoder of histograms may split the samples into several chunks, which are not tested here.
         chunks.extend(histograms(times).into_iter().filter(|chunk| chunk.num_samples() == Ok(times.len())));
         for chunk in chunks {
-            let (mut out, mut counter) = (Samples::default(), Samples::default());
+            let mut out = Samples::default();
+            let mut counter = Samples::default();
             assert_eq!(chunk.decode(TimeRange::ALL, &mut out).is_ok(), increasing, "{times:?}");
             assert_eq!(chunk.decode_counter(TimeRange::ALL, &mut counter).is_ok(), non_decreasing, "{times:?}");
             assert!(out.timestamps.is_sorted_by(|a, b| a < b) && out.histogram_timestamps.is_sorted_by(|a, b| a < b));

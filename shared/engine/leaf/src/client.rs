@@ -83,8 +83,11 @@ impl LeafCall {
     /// # Errors
     /// [`StoreError`] if the answer is not complete or exceeds the budget.
     pub async fn finish(mut self, budget: &Arc<Budget>) -> Result<LeafAnswer, StoreError> {
-        let (mut held, mut result, mut summary) = (budget.reserve(0)?, Vec::new(), None);
-        let (mut messages, mut bytes) = (0, 0);
+        let mut held = budget.reserve(0)?;
+        let mut result = Vec::new();
+        let mut summary = None;
+        let mut messages = 0;
+        let mut bytes = 0;
         let mut next = self.first;
         while let Some(message) = next {
             messages += 1;

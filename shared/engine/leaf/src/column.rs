@@ -6,8 +6,10 @@ use farview_storeapi::StoreError;
 use farview_storeapi::query::{series_from_proto, series_to_proto};
 
 pub(crate) fn to_column(mut series: Series) -> Column {
-    let (mut time_changes, values) = (std::mem::take(&mut series.timestamps), std::mem::take(&mut series.values));
-    let (mut last, mut distance) = (0i64, 0i64);
+    let mut time_changes = std::mem::take(&mut series.timestamps);
+    let values = std::mem::take(&mut series.values);
+    let mut last = 0i64;
+    let mut distance = 0i64;
     for time in &mut time_changes {
         let next = time.wrapping_sub(last);
         (last, distance, *time) = (*time, next, next.wrapping_sub(distance));
@@ -19,7 +21,8 @@ pub(crate) fn from_column(Column { rest, time_changes: mut timestamps, values }:
     if timestamps.len() != values.len() {
         return Err(StoreError::new(ErrorKind::Corrupt, "the numbers of timestamps and values of a series differ"));
     }
-    let (mut last, mut distance) = (0i64, 0i64);
+    let mut last = 0i64;
+    let mut distance = 0i64;
     for time in &mut timestamps {
         distance = distance.wrapping_add(*time);
         last = last.wrapping_add(distance);

@@ -63,7 +63,8 @@ pub struct Settings {
 
 impl LeafRequest {
     pub(crate) fn from_call(call: Request<EvaluateRequest>) -> Result<Self, StoreError> {
-        let (tenant, slots) = (server::tenant(call.metadata())?, server::slots(call.metadata())?);
+        let tenant = server::tenant(call.metadata())?;
+        let slots = server::slots(call.metadata())?;
         let message = call.into_inner();
         if message.first_replica.is_some() {
             // Earlier versions read the series after this refusal.

@@ -144,7 +144,8 @@ impl LeafService {
         {
             return send(answer, &request.fragment.query, &Progress::default(), &budget, out).await;
         }
-        let (cancellation, progress) = (Cancellation::default(), Arc::new(Progress::default()));
+        let cancellation = Cancellation::default();
+        let progress = Arc::new(Progress::default());
         let cancelled = Arc::clone(&cancellation.engine);
         let context = QueryContext { cancelled, budget: Arc::clone(&budget), ..QueryContext::default() };
         let source = LeafSource {
@@ -176,7 +177,8 @@ async fn send(
 ) -> Result<(), StoreError> {
     let Value::Matrix(result) = answer.value else { return Err(internal("the result has no series")) };
     let _held = budget.reserve(result.iter().map(memory_size).sum())?;
-    let (mut message, mut bytes) = (EvaluateResponse::default(), 0);
+    let mut message = EvaluateResponse::default();
+    let mut bytes = 0;
     for series in result {
         if bytes >= MESSAGE_BYTES {
             out.messages.send(Ok(std::mem::take(&mut message))).await.map_err(internal)?;
@@ -212,7 +214,8 @@ impl Leaf for LeafService {
     async fn evaluate(&self, call: Request<EvaluateRequest>) -> Result<Response<Self::EvaluateStream>, Status> {
         let takes_columns = call.get_ref().takes_columns;
         let request = Arc::new(LeafRequest::from_call(call).map_err(refusal)?);
-        let (service, (sender, messages)) = (self.clone(), mpsc::channel(2));
+        let service = self.clone();
+        let (sender, messages) = mpsc::channel(2);
         let out = Caller { messages: sender, takes_columns };
         let task = async move {
             let timeout = service.limits.timeout;

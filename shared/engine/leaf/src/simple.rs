@@ -96,7 +96,8 @@ impl SimpleAggregation {
 
     /// Returns the query with another selector. An instant selector needs [`SimpleAggregation::window`] as the lookback delta.
     pub fn query(&self, selector: &str) -> String {
-        let (modifier, labels) = (if self.without { "without" } else { "by" }, self.grouping.join(","));
+        let modifier = if self.without { "without" } else { "by" };
+        let labels = self.grouping.join(",");
         let input = match self.function {
             Some(function) => format!("{function}({selector}[{}ms])", self.window),
             None => selector.to_owned(),

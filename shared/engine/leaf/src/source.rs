@@ -88,7 +88,8 @@ impl Queryable for LeafSource {
             request.kept_labels = Some(names.into_iter().map(str::to_owned).collect());
             request.batch_size = BATCH;
         }
-        let (source, (sender, batches)) = (self.clone(), mpsc::channel(1));
+        let source = self.clone();
+        let (sender, batches) = mpsc::channel(1);
         let task = async move {
             if let Some(result) = source.cancelled.run_until_cancelled(source.read(request, &sender)).await {
                 let _ = sender.send(result.map(|()| None)).await;
@@ -128,7 +129,10 @@ impl LeafSource {
         // The merge checks the order, and joins a series that comes in several frames.
         let mut merge = request.kept_labels.is_none().then(|| Merge::new(1));
         let mut frames = self.store.select(request).await?;
-        let (mut batch, mut bytes, mut count, mut is_done) = (Vec::new(), 0, 0, false);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        let mut count = 0;
+        let mut is_done = false;
         while !is_done {
             let mut received = match frames.next().await.transpose()? {
                 Some(Frame::Series(series)) => series,

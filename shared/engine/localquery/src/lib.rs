@@ -49,7 +49,8 @@ impl LocalBlocks {
     pub fn new(blocks: Vec<LocalBlock>, config: LocalBlocksConfig) -> Result<Self, LocalBlockError> {
         for (i, a) in blocks.iter().enumerate() {
             let clashes = |b: &&LocalBlock| {
-                let (a, b) = (a.meta(), b.meta());
+                let a = a.meta();
+                let b = b.meta();
                 a.resolution() != b.resolution()
                     && a.external_labels() == b.external_labels()
                     && a.range().overlaps(b.range())
@@ -172,8 +173,10 @@ impl Stream {
         if self.labels_only {
             return Ok(());
         }
-        let (begin, block) = (out.len(), found.block);
-        let (from, mut unknown) = (&self.blocks[block], BTreeSet::new());
+        let begin = out.len();
+        let block = found.block;
+        let from = &self.blocks[block];
+        let mut unknown = BTreeSet::new();
         from.chunks_ahead(&found.series, &mut self.ahead[block], Some(&mut unknown), out)?;
         for number in unknown {
             let name = from.folder().file_name().unwrap_or(from.folder().as_os_str()).display();

@@ -43,11 +43,13 @@ fn deleted_samples_are_left_out_and_the_others_keep_their_start_timestamps() {
         let from = entry.unwrap().path();
         let copy_of = dir.path().join(from.file_name().unwrap());
         copy(&from, &copy_of);
-        let (block, before) = (LocalBlock::open(&copy_of).unwrap(), samples(&copy_of));
+        let block = LocalBlock::open(&copy_of).unwrap();
+        let before = samples(&copy_of);
         let mut tombstones = Tombstones::default();
         let mut deleted = BTreeMap::new();
         for series in block.series(&[], TimeRange::ALL, usize::MAX).unwrap() {
-            let (first, last) = (&series.chunks[0], series.chunks[series.chunks.len() - 1]);
+            let first = &series.chunks[0];
+            let last = series.chunks[series.chunks.len() - 1];
             let third = (last.maxt - first.mint) / 3;
             let range = TimeRange::new(first.mint + third, last.maxt - third);
             tombstones.add(series.reference, range);
@@ -55,7 +57,8 @@ fn deleted_samples_are_left_out_and_the_others_keep_their_start_timestamps() {
         }
         std::fs::write(copy_of.join("tombstones"), tombstones.encode()).unwrap();
         for (labels, after) in samples(&copy_of) {
-            let (range, all) = (deleted[&labels], &before[&labels]);
+            let range = deleted[&labels];
+            let all = &before[&labels];
             let mut wanted = Samples::default();
             for (i, t) in all.timestamps.iter().enumerate().filter(|(_, t)| !range.contains(**t)) {
                 wanted.push_with_start(*t, all.values[i], all.start_timestamp(i));

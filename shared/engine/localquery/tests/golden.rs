@@ -26,7 +26,8 @@ fn at_resolution(bucket: &Path, max: i64) -> Vec<LocalBlock> {
     all.sort_by_key(|block| -block.meta().resolution());
     for block in all.into_iter().filter(|block| block.meta().resolution() <= max) {
         let same = |other: &LocalBlock| {
-            let (a, b) = (other.meta(), block.meta());
+            let a = other.meta();
+            let b = block.meta();
             a.external_labels() == b.external_labels() && a.range().overlaps(b.range())
         };
         if !chosen.iter().any(same) {
@@ -82,7 +83,8 @@ fn difference(expected: &Matrix, found: &Matrix, tolerance: f64) -> Option<Strin
 fn answers_match_those_of_thanos_for_the_same_blocks() {
     let golden = golden();
     let engine = Engine::new(EngineOptions { workers: 2, ..EngineOptions::default() }).unwrap();
-    let (mut compared, mut differ) = (0, Vec::new());
+    let mut compared = 0;
+    let mut differ = Vec::new();
     for bucket in ["plain", "dedup"].map(|bucket| golden.join(bucket)) {
         let file = std::fs::File::open(bucket.join("query_range.json.gz")).unwrap();
         let recorded: Vec<Json> = serde_json::from_reader(flate2::read::GzDecoder::new(file)).unwrap();
@@ -113,13 +115,15 @@ fn answers_match_those_of_thanos_for_the_same_blocks() {
             let cx = QueryContext { lookback_delta, ..QueryContext::default() };
             let ms = |name: &str| params[name].as_i64().unwrap() * 1000;
             let answer = engine.range(&cx, &source, query, ms("start"), ms("end"), ms("step")).unwrap();
-            let (wanted, mut got) = (expected(&entry["answer"]), found(answer.value));
+            let wanted = expected(&entry["answer"]);
+            let mut got = found(answer.value);
             if dedup && max == 0 && query.contains("rate(") {
                 // Thanos adjusts a counter already at the first sample of a pair of replicas. If the second replica starts earlier, the
                 // first step of a range, and any instant query, is too low, here by 9 %. The right value is close to that of a longer
                 // range at the same time. It is not equal, because the longer range uses other samples of `b`, which have the values of
                 // `a` 7.3 s later.
-                let (start, step) = (ms("start"), ms("step"));
+                let start = ms("start");
+                let step = ms("step");
                 let longer = found(engine.range(&cx, &source, query, start - step, start, step).unwrap().value);
                 for (labels, points) in &longer {
                     let first = &mut got.get_mut(labels).unwrap()[0];
@@ -150,7 +154,8 @@ fn resets_of_raw_data_are_counted() {
     let engine = Engine::new(EngineOptions::default()).unwrap();
     // This counter resets every 2.5 days.
     let query = r#"resets(istio_requests_total{destination_service="ratings",response_code="200"}[3d])"#;
-    let (start, day) = (1_767_225_600_000, 86_400_000);
+    let start = 1_767_225_600_000;
+    let day = 86_400_000;
     for (days, resets) in [(2, 0.0), (3, 1.0), (5, 2.0), (6, 1.0), (10, 2.0), (14, 1.0)] {
         // A little after midnight, so that a reset at midnight is included.
         let at = start + days * day + day / 100;

@@ -25,7 +25,8 @@ impl Store {
         let mut all = Vec::with_capacity(series + series / 10);
         for i in 0..series {
             let pod = format!("pod-{i:05}");
-            let (job, le) = (format!("job-{}", i % 10), format!("{}", 1 << (i % 10)));
+            let job = format!("job-{}", i % 10);
+            let le = format!("{}", 1 << (i % 10));
             let counter = [("__name__", "requests_total"), ("job", &job), ("pod", &pod)];
             all.push((Labels::from_pairs(counter), i));
             let host = format!("pod-{:05}", i / 10);
@@ -42,7 +43,8 @@ impl Store {
 }
 
 fn chunks(seed: u64) -> Vec<Chunk> {
-    let (mut random, mut total) = (seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1, 0.0);
+    let mut random = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
+    let mut total = 0.0;
     let mut times = Vec::new();
     let mut values = Vec::new();
     for i in 0..SAMPLES {

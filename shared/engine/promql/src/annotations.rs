@@ -177,7 +177,8 @@ impl Annotations {
     }
 
     fn remember(&self, new: Raised) {
-        let (key, mut all) = ((new.time, [new.span.start, new.span.end], new.name.clone()), self.raised.lock());
+        let key = (new.time, [new.span.start, new.span.end], new.name.clone());
+        let mut all = self.raised.lock();
         if let Some(known) = all.get_mut(&key) {
             (known.repair, known.samples) = (merged(known.repair, new.repair), known.samples + new.samples);
         } else if all.len() < MAX_RAISED {
@@ -296,7 +297,8 @@ impl Note<'_> {
                 (Warning, format!("quantile value should be between 0 and 1, got {}", format_g(q)))
             }
             Self::RatioCapped { got, capped } => {
-                let (got, capped) = (format_g(got), format_g(capped));
+                let got = format_g(got);
+                let capped = format_g(capped);
                 (Warning, format!("ratio value should be between -1 and 1, got {got}, capping to {capped}"))
             }
             Self::MixedTypes(name) => {
@@ -401,7 +403,8 @@ mod tests {
     fn raised_buckets_are_merged_over_steps() {
         let all = Annotations::default();
         for (bucket, diff, t) in [(0.5, 2.0, 60_000), (1.0, 12.345, 0)] {
-            let (min_bucket, max_bucket) = (bucket, bucket);
+            let min_bucket = bucket;
+            let max_bucket = bucket;
             let repair = Repair { min_bucket, max_bucket, max_diff: diff };
             all.raise(Raised { time: t, span: Span::default(), name: String::new(), repair, samples: 1 });
         }
@@ -414,7 +417,8 @@ mod tests {
     fn steps_are_unknown_with_other_messages_or_too_many_steps() {
         let repair = Repair { min_bucket: 1.0, max_bucket: 2.0, max_diff: 3.0 };
         let raised = |time, samples| Raised { time, span: Span::default(), name: String::new(), repair, samples };
-        let (few, many) = (Annotations::default(), Annotations::default());
+        let few = Annotations::default();
+        let many = Annotations::default();
         [7, 5, 7].into_iter().for_each(|time| few.raise(raised(time, 1)));
         assert_eq!(few.by_step(), Some(vec![raised(5, 1), raised(7, 2)]));
         Note::MixedTypes("m").add(&few, Span::default());

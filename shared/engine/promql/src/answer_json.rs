@@ -114,7 +114,9 @@ pub fn pieces(value: Value) -> impl Iterator<Item = String> + Send {
             (text, false, Vec::new())
         }
     };
-    let (mut series, mut separator, mut prefixes) = (series.into_iter(), '[', PointPrefixes::default());
+    let mut series = series.into_iter();
+    let mut separator = '[';
+    let mut prefixes = PointPrefixes::default();
     std::iter::from_fn(move || {
         while text.len() < MIN_PIECE
             && let Some(next) = series.next()

@@ -13,7 +13,8 @@ pub struct KeptLabels(Vec<Grouping>);
 impl KeptLabels {
     /// Analyses an expression.
     pub fn of(expr: &Expr) -> Self {
-        let (mut groupings, mut left) = (Vec::new(), vec![expr]);
+        let mut groupings = Vec::new();
+        let mut left = vec![expr];
         while let Some(expr) = left.pop() {
             groupings.extend(narrow(expr, &mut left));
         }
@@ -100,7 +101,8 @@ pub fn reaches(expr: &Expr) -> Vec<(&VectorSelector, i64)> {
         Some(Duration::Expr(_)) => i64::MAX,
     };
     let own = |range, offset, is_fixed| if is_fixed { i64::MAX } else { millis(range).saturating_add(millis(offset)) };
-    let (mut found, mut left) = (Vec::new(), vec![(expr, 0_i64)]);
+    let mut found = Vec::new();
+    let mut left = vec![(expr, 0_i64)];
     while let Some((expr, outer)) = left.pop() {
         let (selector, range) = match &expr.node {
             Node::Vector(selector) => (selector, None),

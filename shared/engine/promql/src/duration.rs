@@ -49,11 +49,14 @@ pub fn parse(text: &str) -> Result<i64, DurationError> {
         _ => {}
     }
     let invalid = || DurationError::Invalid(text.to_owned());
-    let (mut rest, mut units, mut total) = (text, &UNITS[..], 0_i64);
+    let mut rest = text;
+    let mut units = &UNITS[..];
+    let mut total = 0_i64;
     while !rest.is_empty() {
         let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
         let letters = rest[digits..].bytes().take_while(|byte| !byte.is_ascii_digit()).count();
-        let (number, unit) = (&rest[..digits], &rest[digits..digits + letters]);
+        let number = &rest[..digits];
+        let unit = &rest[digits..digits + letters];
         if number.is_empty() || unit.is_empty() {
             return Err(invalid());
         }

@@ -83,7 +83,8 @@ impl Windows {
 
     /// Returns the time range that a selector reads for these windows.
     pub(crate) fn bounds_with_margins(self) -> TimeRange {
-        let (TimeRange { mint, maxt }, [before, after]) = (self.bounds(), self.margins());
+        let TimeRange { mint, maxt } = self.bounds();
+        let [before, after] = self.margins();
         TimeRange::new(mint.saturating_sub(before), maxt.saturating_add(after))
     }
 

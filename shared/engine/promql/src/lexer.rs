@@ -378,7 +378,8 @@ impl Lexer<'_> {
         self.accept(b".");
         self.accept(digits);
         // A leading point is not counted. `.2.3` is therefore scanned as one number, which is invalid.
-        let (mut dot, mut exponent) = (false, false);
+        let mut dot = false;
+        let mut exponent = false;
         loop {
             if self.accept(digits) {
                 continue;

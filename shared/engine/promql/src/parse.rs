@@ -47,7 +47,9 @@ const QUOTED: usize = 16;
 
 /// Returns the number of bytes outside of quotes.
 fn unquoted(text: &str) -> usize {
-    let (mut count, mut open, mut escaped) = (0, None, false);
+    let mut count = 0;
+    let mut open = None;
+    let mut escaped = false;
     for byte in text.bytes() {
         match open {
             None => {

@@ -83,7 +83,9 @@ pub(crate) fn subquery_grid(run: &Run<'_>, subquery: &Subquery, grid: Grid) -> R
     let bounds = windows.bounds();
     // The first multiple of the step after the start of the window, which is exclusive. 128-bit integers avoid an
     // overflow near the limits of timestamps.
-    let (wide, from, to) = (i128::from(step), i128::from(bounds.mint) - 1, i128::from(bounds.maxt));
+    let wide = i128::from(step);
+    let from = i128::from(bounds.mint) - 1;
+    let to = i128::from(bounds.maxt);
     let first = from.div_euclid(wide) * wide + wide;
     let count = if to < first { 0 } else { (to - first) / wide + 1 };
     match (i64::try_from(first), usize::try_from(count)) {

@@ -191,7 +191,8 @@ impl Display for Modifiers<'_> {
             // Integer arithmetic is used because a float cannot represent all 64-bit values exactly.
             Some(At::Timestamp(millis)) => {
                 let sign = if millis < 0 { "-" } else { "" };
-                let (seconds, rest) = (millis.unsigned_abs() / 1_000, millis.unsigned_abs() % 1_000);
+                let seconds = millis.unsigned_abs() / 1_000;
+                let rest = millis.unsigned_abs() % 1_000;
                 write!(f, " @ {sign}{seconds}.{rest:03}")?;
             }
             Some(At::Start) => f.write_str(" @ start()")?,
@@ -237,7 +238,9 @@ impl Display for Bare<'_> {
 }
 
 fn matcher_text(matcher: &Matcher) -> String {
-    let (name, op, value) = (matcher.name(), matcher.op().as_str(), quote(matcher.value()));
+    let name = matcher.name();
+    let op = matcher.op().as_str();
+    let value = quote(matcher.value());
     if is_legacy_name(name) { format!("{name}{op}{value}") } else { format!("{}{op}{value}", quote(name)) }
 }
 

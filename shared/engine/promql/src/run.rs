@@ -76,8 +76,8 @@ impl Run<'_> {
         if others.is_empty() {
             return items.iter_mut().try_for_each(|item| work(&mut own[0], item));
         }
-        let (parts, failure) =
-            (Mutex::new(items.chunks_mut(items.len().div_ceil(threads * PARTS))), Mutex::new(Ok(())));
+        let parts = Mutex::new(items.chunks_mut(items.len().div_ceil(threads * PARTS)));
+        let failure = Mutex::new(Ok(()));
         let help = |buffers: &mut S| {
             if let Err(error) =
                 std::iter::from_fn(|| parts.lock().next()).flatten().try_for_each(|item| work(buffers, item))

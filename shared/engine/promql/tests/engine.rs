@@ -58,7 +58,8 @@ fn many() -> MemoryStorage {
     let mut storage = MemoryStorage::default();
     for i in 0..600u64 {
         let mut samples = Samples::default();
-        let (mut total, mut random) = (0.1, i + 1);
+        let mut total = 0.1;
+        let mut random = i + 1;
         for k in 0..80 {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             total = if random >> 60 == 0 { 0.3 } else { total + (random >> 40) as f64 / 1e5 };
@@ -68,7 +69,8 @@ fn many() -> MemoryStorage {
         }
         let le = ["0.1", "1", "10", "+Inf"][i as usize % 4];
         let name = if i % 2 == 0 { "even_total" } else { "odd_total" };
-        let (job, pod) = (format!("job-{}", i % 7), format!("pod-{:03}", i / 4));
+        let job = format!("job-{}", i % 7);
+        let pod = format!("pod-{:03}", i / 4);
         storage.add(Labels::from_pairs([("__name__", name), ("job", &job), ("pod", &pod), ("le", le)]), samples);
     }
     storage
@@ -99,7 +101,8 @@ fn results_do_not_depend_on_the_number_of_workers() {
     let ask = |engine: &Engine, query: &str| -> Answer {
         engine.range(&QueryContext::default(), &storage, query, 0, 40 * MINUTE, MINUTE).unwrap()
     };
-    let (one, four) = (engine(1), engine(4));
+    let one = engine(1);
+    let four = engine(4);
     for query in [
         "even_total",
         "sum(rate(even_total[5m]))",
@@ -113,7 +116,8 @@ fn results_do_not_depend_on_the_number_of_workers() {
         "max_over_time(rate(even_total[5m])[10m:1m])",
         "even_total and on (pod) odd_total > 3",
     ] {
-        let (a, b) = (ask(&one, query), ask(&four, query));
+        let a = ask(&one, query);
+        let b = ask(&four, query);
         assert!(matches!(&a.value, Value::Matrix(series) if !series.is_empty()), "{query}");
         assert_eq!(format!("{:?}", a.value), format!("{:?}", b.value), "{query}");
         let notes = |answer: &Answer| answer.annotations.texts(Severity::Info, query);
@@ -236,7 +240,8 @@ fn cancelled_and_timed_out_queries_return_errors() {
 fn series_that_become_equal_are_an_error_without_delayed_name_removal() {
     let apart = storage(&[("__name__=a,x=1", &[1.0, 2.0, 3.0]), ("__name__=b,x=1", &[f64::NAN; 60])]);
     assert_eq!(range(&apart, "rate({x=\"1\"}[5m])", 3).unwrap().len(), 1);
-    let (a, mut b) = ([1.0, 2.0], vec![f64::NAN; 20]);
+    let a = [1.0, 2.0];
+    let mut b = vec![f64::NAN; 20];
     b.extend([5.0, 6.0]);
     let apart = storage(&[("__name__=a,x=1", &a), ("__name__=b,x=1", &b)]);
     let error = range(&apart, "rate({x=\"1\"}[5m])", 25).unwrap_err();
@@ -438,7 +443,8 @@ fn invalid_duration_expressions_are_query_errors() {
 #[test]
 fn subqueries_join_the_parts_of_a_series() {
     let gap = f64::NAN;
-    let (first, second) = ([1.0, 2.0, gap, gap, gap], [gap, gap, gap, 4.0, 3.0]);
+    let first = [1.0, 2.0, gap, gap, gap];
+    let second = [gap, gap, gap, 4.0, 3.0];
     let storage =
         storage(&[("__name__=m,x=1", &[1.0; 5]), ("__name__=n,x=1,y=1", &first), ("__name__=n,x=1,y=2", &second)]);
     for delayed_name_removal in [false, true] {

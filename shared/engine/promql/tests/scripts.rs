@@ -76,7 +76,8 @@ fn printed_queries_parse_to_the_same_tree() {
                 plain(&mut expr);
                 expr
             };
-            let (expr, query) = (parsed(&eval.query), &eval.query);
+            let expr = parsed(&eval.query);
+            let query = &eval.query;
             let printed = expr.to_string();
             let again = parsed(&printed);
             // Compare the debug output, because NaN is not equal to itself.

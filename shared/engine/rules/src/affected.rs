@@ -119,8 +119,10 @@ mod tests {
 
     #[test]
     fn affected_results_are_compared_as_sets() {
-        let (a, b) = (affected(&[&[("cluster", "a")]], true), affected(&[&[("cluster", "b")]], true));
-        let (both, all) = (a.union(&b), AffectedResults::total("s"));
+        let a = affected(&[&[("cluster", "a")]], true);
+        let b = affected(&[&[("cluster", "b")]], true);
+        let both = a.union(&b);
+        let all = AffectedResults::total("s");
         assert!(both.covers(&a) && !a.covers(&both) && all.covers(&both) && !both.covers(&all));
         assert!(a.intersection(&b).is_empty() && both.intersection(&b) == b && a.intersection(&all) == a);
     }

@@ -73,8 +73,12 @@ pub struct Notification {
 
 impl Alert {
     pub(crate) fn pending(labels: Labels, annotations: BTreeMap<String, String>, value: f64, active_at: i64) -> Self {
-        let (fired_at, resolved_at, keep_firing_since, last_sent_at) = (None, None, None, None);
-        let (state, is_restored) = (AlertState::Pending, false);
+        let fired_at = None;
+        let resolved_at = None;
+        let keep_firing_since = None;
+        let last_sent_at = None;
+        let state = AlertState::Pending;
+        let is_restored = false;
         Self {
             labels,
             annotations,
@@ -150,7 +154,8 @@ impl Alert {
 
     /// Returns the samples of [`ALERT_VALUE`], [`ALERT_FIRED`] and [`ALERT_KEPT`], as far as a restore needs them.
     pub(crate) fn details(&self, rule: &Alerting, cx: &Context<'_>) -> impl Iterator<Item = Sample> {
-        let (t, late) = (cx.t - cx.query_offset, self.fired_at.filter(|time| *time != self.due_at(rule, cx.interval)));
+        let t = cx.t - cx.query_offset;
+        let late = self.fired_at.filter(|time| *time != self.due_at(rule, cx.interval));
         let is_overdue = self.state == AlertState::Pending && cx.t - self.active_at >= rule.hold;
         let fired = late.map(|time| time as f64 / 1_000.0).or(is_overdue.then_some(f64::INFINITY));
         let fired = fired.map(|seconds| (ALERT_FIRED, seconds));

@@ -59,7 +59,9 @@ pub fn parse_file(text: &str, file: &str, options: &Options) -> Result<Vec<Group
 
 fn parse_documents(text: &str, file: &str, options: &Options, is_lenient: bool) -> Result<Vec<Group>, Vec<FileError>> {
     Document::convert(yaml::trees(text), file, |document, roots| {
-        let (mut names, mut groups, mut nodes) = (HashSet::new(), Vec::new(), Vec::new());
+        let mut names = HashSet::new();
+        let mut groups = Vec::new();
+        let mut nodes = Vec::new();
         for root in roots {
             // Other keys are for other tools, such as Mimir's `namespace`, or hold anchors. Without `groups`, they are probably a mistake.
             let fields = document.some_fields(root, &["groups"]);
@@ -116,7 +118,8 @@ fn rule(document: &mut Document<'_>, node: &Node, group_labels: &BTreeMap<String
     let position = document.context.clone();
     document.context.push_str(": ");
     let fields = document.fields(node, RULE_KEYS);
-    let (record, alert) = (document.text(fields, "record"), document.text(fields, "alert"));
+    let record = document.text(fields, "record");
+    let alert = document.text(fields, "alert");
     let name = if alert.is_empty() { record } else { alert };
     if name.is_empty() {
         document.error(node.line, "one of 'record' or 'alert' must be set");

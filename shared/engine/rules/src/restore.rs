@@ -120,7 +120,9 @@ impl RuleState {
         let Some(alerting) = &rule.alerting else { return };
         self.unstored.clone_from(&saved.unstored);
         let latest = |samples| latest_by_alert(&rule, samples, is_selected);
-        let (values, fired, kept) = (latest(&saved.values), latest(&saved.fired), latest(&saved.kept));
+        let values = latest(&saved.values);
+        let fired = latest(&saved.fired);
+        let kept = latest(&saved.kept);
         let owners = latest(&saved.owners);
         let own = latest(&saved.states).into_iter().map(|state| (state, false));
         let mut no_query = |_: &str| Err("the alert has not been evaluated since it was restored".to_owned());

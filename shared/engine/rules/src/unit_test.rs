@@ -47,7 +47,8 @@ pub fn run_file(path: &Path, engine: &Engine) -> Report {
         report.total += test.alert_cases.len() + test.query_cases.len();
         let states =
             groups.iter().flat_map(|group| group.rules.iter().map(move |rule| (group, RuleState::new(rule.clone()))));
-        let (states, storage) = (states.collect(), Storage::new(test.series.clone()));
+        let states = states.collect();
+        let storage = Storage::new(test.series.clone());
         let mut run = Run { file: &file, name: &name, test, engine: &engine, states, storage, report: &mut report };
         if let Err(message) = run.all() {
             run.check(test.line, Err(message));
@@ -65,7 +66,8 @@ fn read_groups(
     warnings: &mut Vec<FileError>,
 ) -> Result<Vec<Group>, Vec<FileError>> {
     let folder = glob::Pattern::escape(&path.parent().unwrap_or(path).to_string_lossy());
-    let (mut groups, mut paths) = (Vec::new(), std::collections::HashSet::new());
+    let mut groups = Vec::new();
+    let mut paths = std::collections::HashSet::new();
     for (line, pattern) in &file.rule_files {
         let found = find_files(&Path::new(&folder).join(pattern).to_string_lossy()).map_err(|error| vec![error])?;
         if found.is_empty() {
@@ -93,7 +95,8 @@ struct Run<'a> {
 impl Run<'_> {
     /// Evaluates the rules up to the last case, and checks all cases. A failed evaluation ends the test.
     fn all(&mut self) -> Result<(), String> {
-        let (test, interval) = (self.test, self.file.interval);
+        let test = self.test;
+        let interval = self.file.interval;
         let times = test.alert_cases.iter().map(|case| case.at).chain(test.query_cases.iter().map(|case| case.at));
         let last = times.max().unwrap_or_default() / interval;
         if last > MAX_EVALUATIONS {
@@ -124,7 +127,9 @@ impl Run<'_> {
     }
 
     fn evaluate(&mut self, elapsed: i64) -> Result<(), String> {
-        let (test, engine, t) = (self.test, self.engine, self.test.start + elapsed);
+        let test = self.test;
+        let engine = self.engine;
+        let t = self.test.start + elapsed;
         self.storage.load_until(t)?;
         for (group, state) in &mut self.states {
             let cx = Context {
@@ -200,6 +205,7 @@ fn difference<T>(expected: &[T], found: &[T], text: impl Fn(&T) -> String) -> St
     let only = |title: &str, these: &[String], others: &[String]| -> String {
         these.iter().filter(|item| !others.contains(item)).map(|item| format!("\n  {title} {item}")).collect()
     };
-    let (missing, extra) = (only("expected:", &expected, &found), only("got:     ", &found, &expected));
+    let missing = only("expected:", &expected, &found);
+    let extra = only("got:     ", &found, &expected);
     format!("expected {}, got {}{missing}{extra}", expected.len(), found.len())
 }

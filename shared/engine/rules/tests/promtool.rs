@@ -45,8 +45,9 @@ fn check_with_promtool(groups: &Value, input: &[(Labels, Vec<Option<f64>>)]) {
         .iter()
         .flat_map(|group| group.rules.iter().map(move |rule| (group, RuleState::new(rule.clone()))))
         .collect();
-    let (engine, mut storage, external_labels) =
-        (engine(), MemoryStorage::default(), Labels::from_pairs([("site", "a")]));
+    let engine = engine();
+    let mut storage = MemoryStorage::default();
+    let external_labels = Labels::from_pairs([("site", "a")]);
     let query = |storage: &MemoryStorage, text: &str, t| -> Result<Vec<Sample>, String> {
         Ok(samples_of(engine.instant(&QueryContext::default(), storage, text, t).map_err(|e| e.to_string())?.value)
             .unwrap())
@@ -56,7 +57,9 @@ fn check_with_promtool(groups: &Value, input: &[(Labels, Vec<Option<f64>>)]) {
         samples.push(sample.t, sample.value);
         storage.add(sample.labels, samples);
     };
-    let (mut alert_cases, mut query_cases, steps) = (Vec::new(), Vec::new(), input[0].1.len());
+    let mut alert_cases = Vec::new();
+    let mut query_cases = Vec::new();
+    let steps = input[0].1.len();
     for step in 0..steps {
         let t = step as i64 * MINUTE;
         for (labels, values) in input {
@@ -173,7 +176,8 @@ fn verdict(case: &str) -> (bool, &str) {
 #[test]
 fn rule_files_get_the_same_verdicts() {
     let folder = tempfile::tempdir().unwrap();
-    let (mut names, mut expected) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut expected = Vec::new();
     for case in cases(include_str!("promtool/rule_files.txt")) {
         let (is_good, text) = verdict(&case);
         let text = match text.split_once(": ") {

@@ -107,7 +107,8 @@ fn an_outage_does_not_count_as_pending_time() {
 #[test]
 fn a_restored_alert_keeps_its_start_if_the_interval_does_not_divide_its_for_duration() {
     for hold in ["10s", "1m", "90s"] {
-        let (mut before, mut after) = (alert(&format!("for: {hold}")), alert(&format!("for: {hold}")));
+        let mut before = alert(&format!("for: {hold}"));
+        let mut after = alert(&format!("for: {hold}"));
         let saved = (0..=4).map(|minute| step(&mut before, minute, true)).fold(Vec::new(), |_, last| last);
         after.restore(&at(5), &states(&saved), &[], &RESTORE);
         let [before, after] = [before, after].map(|state| state.alerts().next().unwrap().fired_at.unwrap());
@@ -181,7 +182,8 @@ proptest! {
     #[test]
     fn a_restart_between_two_evaluations_changes_nothing(holds in prop::collection::vec(prop::bool::weighted(0.8), 1..40), hold in 0..15) {
         let settings = format!("for: {hold}m, labels: {{empty: '{{{{ $labels.none }}}}'}}");
-        let (mut steady, mut saved) = (alert(&settings), Vec::new());
+        let mut steady = alert(&settings);
+        let mut saved = Vec::new();
         for (minute, holds) in (0..).zip(holds) {
             let mut restarted = alert(&settings);
             restarted.restore(&at(minute), &states(&saved), &[], &RESTORE);
@@ -241,7 +243,8 @@ fn a_series_whose_data_are_missing_is_neither_recorded_nor_marked_stale() {
 
 #[test]
 fn an_alert_that_began_during_an_outage_gets_its_true_start() {
-    let (mut live, mut earlier) = (alert("for: 2m"), alert("for: 2m"));
+    let mut live = alert("for: 2m");
+    let mut earlier = alert("for: 2m");
     (0..3).for_each(|minute| drop(step_in(&mut earlier, minute, &["edge"], false)));
     step_in(&mut live, 3, &["edge"], false);
     live.continue_from(earlier, at(3).t, Unknown::Drop);
@@ -328,7 +331,8 @@ fn an_alert_that_only_keep_firing_for_holds_is_restored_with_its_annotations_and
 
 #[test]
 fn a_restored_alert_keeps_its_start_if_an_evaluation_was_missed_at_the_end_of_its_for_duration() {
-    let (mut before, mut after) = (alert("for: 1m"), alert("for: 1m"));
+    let mut before = alert("for: 1m");
+    let mut after = alert("for: 1m");
     step(&mut before, 0, true);
     let mut saved = step(&mut before, 3, true);
     saved.retain(|sample| sample.labels.metric_name() == ALERTS_FOR_STATE);

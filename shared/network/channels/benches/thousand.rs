@@ -65,7 +65,8 @@ async fn main() {
         "memory, both sides of each connection: {} KiB per endpoint",
         (resident_kib() - before) / u64::from(COUNT)
     );
-    let (ours, theirs) = (ticks(false), ticks(true));
+    let ours = ticks(false);
+    let theirs = ticks(true);
     tokio::time::sleep(IDLE).await;
     let percent = |ticks: u64| ticks as f64 / IDLE.as_secs_f64();
     println!(

@@ -189,7 +189,8 @@ impl Service<Request<Body>> for Channel {
             let (head, body) = request.into_parts();
             let body = body.collect().await?.to_bytes();
             let request = |connection: &Connection| {
-                let (mut head, mut body) = (head.clone(), body.clone());
+                let mut head = head.clone();
+                let mut body = body.clone();
                 if connection.config().snappy {
                     body = farview_snappy::compress_request(&mut head.headers, &body)?;
                 }

@@ -119,7 +119,8 @@ impl Connection {
         let scheme = if config.tls { Scheme::HTTPS } else { Scheme::HTTP };
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         let calls = watch::Sender::new(0);
-        let (checker, uri) = (sender.clone(), health_uri(&scheme, &authority));
+        let checker = sender.clone();
+        let uri = health_uri(&scheme, &authority);
         tokio::spawn(watchdog.clone().run(calls.subscribe(), move || check_health(checker.clone(), uri.clone())));
         Self { id, address, scheme, authority, config, sender, closed, reports: OnceLock::new(), calls, watchdog }
     }
@@ -183,7 +184,8 @@ impl Connection {
         *request.uri_mut() = uri.build().map_err(internal)?;
         let agent = HeaderValue::from_static(concat!("farview/", env!("CARGO_PKG_VERSION")));
         request.headers_mut().entry(http::header::USER_AGENT).or_insert(agent);
-        let (mut sender, _call) = (self.sender.clone(), self.open_call());
+        let mut sender = self.sender.clone();
+        let _call = self.open_call();
         match sender.try_send_request(request).await {
             Ok(response) => Ok(response),
             Err(mut error) => {

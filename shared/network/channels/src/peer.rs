@@ -160,7 +160,8 @@ impl<I> Peer<I> {
     /// may still be able to serve requests.
     pub fn doubtful(&self) -> Option<Live<I>> {
         let connection = self.shared.last.load_full().filter(|connection| !connection.is_ended())?;
-        let (channel, generation) = (Channel::bound(connection), self.status().generation);
+        let channel = Channel::bound(connection);
+        let generation = self.status().generation;
         Some(Live { channel, identity: self.identity()?, generation })
     }
 
@@ -314,7 +315,8 @@ impl<P: Probe> PeerTask<P> {
         let action = self.machine.begin()?;
         self.began = Instant::now();
         self.publish(before, "the backoff has ended");
-        let (address, common) = (self.address.clone(), self.common.clone());
+        let address = self.address.clone();
+        let common = self.common.clone();
         // A successful identity request is enough to prove that the endpoint is alive. Skipping every second health
         // check halves the cost of idle endpoints.
         self.probes = self.probes.wrapping_add(1);
@@ -322,7 +324,8 @@ impl<P: Probe> PeerTask<P> {
         let connection = self.candidate.clone().or_else(|| self.connection.clone());
         Some(match (action, connection) {
             (Action::Probe, Some(connection)) => Box::pin(async move {
-                let (channel, config) = (Channel::bound(connection), &common.config);
+                let channel = Channel::bound(connection);
+                let config = &common.config;
                 Outcome::Probed(probe::probe(&*common.probe, &address, channel, with_health, config).await)
             }),
             (Action::Dial, _) | (Action::Probe, None) => {
@@ -421,7 +424,8 @@ impl<P: Probe> PeerTask<P> {
             status.last_healthy = Some(farview_host::now());
             status.generation = generation;
         });
-        let (before, reason) = (self.machine.state(), "probe succeeded");
+        let before = self.machine.state();
+        let reason = "probe succeeded";
         self.machine.on(Event::ProbeSucceeded, Instant::now());
         self.replacing = false;
         // The channel must be open before callers can choose the endpoint, and they must find it when they learn of the change.

@@ -106,7 +106,8 @@ async fn health(channel: Channel) -> Result<(), ProbeError> {
 pub(crate) async fn wait_until_serving(channel: Channel) {
     let request = HealthCheckRequest { service: String::new() };
     if let Ok(answer) = HealthClient::new(channel).watch(request).await {
-        let (mut news, mut was_not_serving) = (answer.into_inner(), false);
+        let mut news = answer.into_inner();
+        let mut was_not_serving = false;
         while let Ok(Some(news)) = news.message().await {
             match news.status() {
                 ServingStatus::Serving if was_not_serving => return,

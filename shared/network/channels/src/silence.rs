@@ -67,7 +67,8 @@ impl Watchdog {
             frozen: CancellationToken::new(),
             congestion: Arc::clone(&congestion),
         };
-        let (has_received, frozen) = (Arc::clone(&this.has_received), Box::pin(this.frozen.clone().cancelled_owned()));
+        let has_received = Arc::clone(&this.has_received);
+        let frozen = Box::pin(this.frozen.clone().cancelled_owned());
         (this, WatchedReader { reader, limit, has_received, frozen, congestion })
     }
 

@@ -25,7 +25,8 @@ struct Setup {
 impl Setup {
     async fn start() -> Self {
         let ips = [1, 2, 3].map(|last| IpAddr::from([127, 0, 7, last]));
-        let (port, mut servers) = (ports::common(&ips).unwrap(), Vec::new());
+        let port = ports::common(&ips).unwrap();
+        let mut servers = Vec::new();
         for (name, ip) in ["a", "b", "c"].into_iter().zip(ips) {
             servers.push(Server::start_at(name, (ip, port).into()).await);
         }

@@ -140,7 +140,8 @@ async fn a_killed_server_is_detected_and_used_again_after_its_restart() {
 
 #[tokio::test]
 async fn behind_a_load_balancer_another_instance_is_found_without_interruption() {
-    let (leaving, staying) = (Server::start("a").await, Server::start("a").await);
+    let leaving = Server::start("a").await;
+    let staying = Server::start("a").await;
     let balancer = Proxy::start(leaving.addr).await;
     let set = Feed::new(&[balancer.addr.into()]).follow(dialer(ChannelConfig::default(), None), quick());
     until_healthy(&set, 1).await;
@@ -312,7 +313,9 @@ async fn connections_closed_by_age_interrupt_no_calls() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     server.behaviour.delay_ms.store(0, Ordering::Relaxed);
-    let (last, mut calls, mut unsent) = (peer.status().connects + 6, 0, 0_u64);
+    let last = peer.status().connects + 6;
+    let mut calls = 0;
+    let mut unsent = 0_u64;
     while peer.status().connects < last {
         calls += 1;
         let live = peer.live().unwrap();

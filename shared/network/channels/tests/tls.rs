@@ -51,11 +51,14 @@ impl Terminator {
         let config = Arc::new(ArcSwap::new(config));
         let cut = watch::Sender::new(());
         let connections = Arc::new(AtomicUsize::new(0));
-        let (current, cutting, count) = (config.clone(), cut.clone(), connections.clone());
+        let current = config.clone();
+        let cutting = cut.clone();
+        let count = connections.clone();
         tokio::spawn(async move {
             while let Ok((tcp, _)) = listener.accept().await {
                 count.fetch_add(1, Ordering::SeqCst);
-                let (acceptor, mut cut) = (TlsAcceptor::from(current.load_full()), cutting.subscribe());
+                let acceptor = TlsAcceptor::from(current.load_full());
+                let mut cut = cutting.subscribe();
                 tokio::spawn(async move {
                     let Ok(mut client) = acceptor.accept(tcp).await else { return };
                     let mut server = TcpStream::connect(to).await.unwrap();
@@ -77,7 +80,8 @@ fn write(folder: &Path, name: &str, text: &str) {
 #[tokio::test]
 async fn rotated_certificates_are_used_and_partial_updates_ignored() {
     let server = Server::start("a").await;
-    let (old, new) = (Authority::new().unwrap(), Authority::new().unwrap());
+    let old = Authority::new().unwrap();
+    let new = Authority::new().unwrap();
     let front = Terminator::start(server.addr, server_config(&old, &old.issue("stores.test").unwrap())).await;
     let folder = tempfile::tempdir().unwrap();
     let file = |name: &str| Some(folder.path().join(name));
@@ -141,7 +145,8 @@ async fn a_certificate_for_another_name_is_rejected_and_reported() {
 #[tokio::test]
 async fn a_failed_handshake_reloads_the_files() {
     let server = Server::start("a").await;
-    let (old, new) = (Authority::new().unwrap(), Authority::new().unwrap());
+    let old = Authority::new().unwrap();
+    let new = Authority::new().unwrap();
     let front = Terminator::start(server.addr, server_config(&new, &new.issue("stores.test").unwrap())).await;
     let folder = tempfile::tempdir().unwrap();
     let file = |name: &str| Some(folder.path().join(name));

@@ -139,7 +139,8 @@ impl EndpointFile {
 impl ClientConfig {
     /// Returns the settings with missing values taken from `below`.
     fn over(self, below: &Self) -> Self {
-        let (tls, lower) = (self.tls_config, below.tls_config.clone());
+        let tls = self.tls_config;
+        let lower = below.tls_config.clone();
         Self {
             tls_config: TlsConfig {
                 enabled: tls.enabled.or(lower.enabled),

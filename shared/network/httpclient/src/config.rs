@@ -106,7 +106,8 @@ impl HttpClientConfig {
     pub fn with_user_of(mut self, url: &mut Url) -> Self {
         let decoded = |text: &str| Secret::new(percent_encoding::percent_decode_str(text).decode_utf8_lossy());
         if self.basic_auth.username.is_none() && self.basic_auth.username_file.is_none() && !url.username().is_empty() {
-            let (username, password) = (Some(decoded(url.username())), url.password().map(decoded));
+            let username = Some(decoded(url.username()));
+            let password = url.password().map(decoded);
             self.basic_auth = BasicAuth { username, password, ..BasicAuth::default() };
         }
         // This fails only for URLs without a host, which have no user either.

@@ -43,7 +43,8 @@ impl HttpClient {
     pub fn new(mut config: HttpClientConfig) -> Result<Self, Error> {
         let oauth2 = config.oauth2.take().map(|own| OAuth2::new(*own)).transpose()?.flatten().map(Box::new);
         let sigv4 = config.sigv4.take().map(SigV4::new).transpose()?;
-        let (files, settings) = (config.tls_config.files(b"http/1.1").watch()?, config.clone());
+        let files = config.tls_config.files(b"http/1.1").watch()?;
+        let settings = config.clone();
         let this = Self { clients: Clients::new(files, move |tls| connector(&settings, tls))?, config, oauth2, sigv4 };
         let mut values = this.config.http_headers.iter().flat_map(|(name, all)| {
             all.values
@@ -67,7 +68,8 @@ impl HttpClient {
     /// # Errors
     /// If a file cannot be read, or a token cannot be obtained.
     pub async fn authorize(&self, request: RequestBuilder) -> Result<RequestBuilder, String> {
-        let (config, mut headers) = (&self.config, HeaderMap::new());
+        let config = &self.config;
+        let mut headers = HeaderMap::new();
         for (name, all) in &config.http_headers {
             let files = all.files.iter().filter_map(|path| secret(None, Some(path), "http_headers").transpose());
             for value in all.values.iter().chain(&all.secrets).cloned().map(Ok).chain(files) {
@@ -92,7 +94,8 @@ impl HttpClient {
             None => secret(config.bearer_token.as_ref(), config.bearer_token_file.as_ref(), "bearer_token_file")?,
             token => token,
         };
-        let (scheme, mut headers) = (own.r#type.as_deref().unwrap_or("Bearer"), HeaderMap::new());
+        let scheme = own.r#type.as_deref().unwrap_or("Bearer");
+        let mut headers = HeaderMap::new();
         token.map_or(Ok(()), |token| {
             add_header(&mut headers, "authorization", &format!("{scheme} {}", token.expose()))
         })?;

@@ -56,7 +56,8 @@ impl OAuth2 {
     async fn request(&self) -> Result<(Secret, Duration), String> {
         let config = &self.config;
         let password = secret(config.client_secret.as_ref(), config.client_secret_file.as_ref(), "client_secret_file")?;
-        let (password, scope) = (password.unwrap_or_default(), config.scopes.join(" "));
+        let password = password.unwrap_or_default();
+        let scope = config.scopes.join(" ");
         let mut form = BTreeMap::from([("grant_type", "client_credentials")]);
         form.extend((!scope.is_empty()).then_some(("scope", scope.as_str())));
         form.extend(config.endpoint_params.iter().map(|(name, value)| (name.as_str(), value.expose())));

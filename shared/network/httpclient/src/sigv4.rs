@@ -95,7 +95,9 @@ impl SigV4 {
         if let Some((signer, _)) = current.as_ref().filter(|(_, until)| Instant::now() < *until) {
             return Ok(signer.clone());
         }
-        let (config, region, seconds) = (&self.config, &self.region, ROLE_SECONDS.to_string());
+        let config = &self.config;
+        let region = &self.region;
+        let seconds = ROLE_SECONDS.to_string();
         let host = if config.use_fips_sts_endpoint { "sts-fips" } else { "sts" };
         let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
         let url = config.sts_endpoint.clone().unwrap_or_else(|| format!("https://{host}.{region}.{domain}/"));

@@ -42,7 +42,8 @@ async fn sent(client: &HttpClient, url: &str) -> String {
 
 #[tokio::test]
 async fn credentials_and_headers_are_sent_and_blank_ones_are_ignored() {
-    let (url, mut file) = (server().await, tempfile::NamedTempFile::new().unwrap());
+    let url = server().await;
+    let mut file = tempfile::NamedTempFile::new().unwrap();
     std::io::Write::write_all(&mut file, b"secret\n").unwrap();
     for (yaml, expected) in [
         ("basic_auth: {username: alice, password: '', password_file: FILE}", "authorization: Basic YWxpY2U6c2VjcmV0\n"),
@@ -65,7 +66,8 @@ async fn credentials_and_headers_are_sent_and_blank_ones_are_ignored() {
 
 #[tokio::test]
 async fn requests_go_through_the_proxy_unless_their_host_is_excepted() {
-    let (proxy, url) = (server().await.replace("//", "//user:word@"), server().await);
+    let proxy = server().await.replace("//", "//user:word@");
+    let url = server().await;
     for (excepted, is_proxied) in [("other.test", true), ("127.0.0.1", false)] {
         let headers = sent(&client(&format!("{{proxy_url: '{proxy}', no_proxy: {excepted}}}")), &url).await;
         assert_eq!(headers.contains("proxy-authorization"), is_proxied, "{headers}");

@@ -227,7 +227,8 @@ impl WalTail {
                 snap::raw::Decoder::new().decompress_vec(&record)?
             }
             2 => {
-                let (decoder, mut plain) = (zstd::Decoder::with_buffer(&record[..])?, Vec::new());
+                let decoder = zstd::Decoder::with_buffer(&record[..])?;
+                let mut plain = Vec::new();
                 std::io::Read::read_to_end(&mut std::io::Read::take(decoder, MAX_RECORD as u64 + 1), &mut plain)?;
                 plain
             }
@@ -249,7 +250,8 @@ mod tests {
     /// Appends a record with `count` samples of the time `t` to a segment.
     fn log(segment: &mut Vec<u8>, t: i64, count: usize) {
         let record = [&[2][..], &[0; 8], &t.to_be_bytes(), &vec![0; 10 * count]].concat();
-        let (mut rest, mut is_first) = (&record[..], true);
+        let mut rest = &record[..];
+        let mut is_first = true;
         while !rest.is_empty() {
             let left = PAGE as usize - segment.len() % PAGE as usize;
             if left <= HEADER {
@@ -274,7 +276,9 @@ mod tests {
             piece in 1_000..40_000usize,
         ) {
             let dir = tempfile::tempdir().unwrap();
-            let (mut tail, mut seen, mut written) = (None, Vec::new(), Vec::new());
+            let mut tail = None;
+            let mut seen = Vec::new();
+            let mut written = Vec::new();
             for (number, counts) in segments.iter().enumerate() {
                 let mut file = File::create(segment_path(dir.path(), number as u32)).unwrap();
                 let tail = tail.get_or_insert_with(|| WalTail::open(dir.path()).unwrap());
@@ -313,15 +317,16 @@ mod tests {
 
     #[test]
     fn histograms_of_all_kinds_are_decoded() {
-        let (float, custom) = (&[0; 8][..], 105);
+        let float = &[0; 8][..];
+        let custom = 105;
         for (kind, count, schema) in [(7, &[0x81, 1][..], 0), (8, float, 0), (9, &[5][..], custom), (10, float, custom)]
         {
             let bounds = if schema == custom { [&[1], float].concat() } else { Vec::new() };
             // One positive span with two buckets.
             let value =
                 [&[0, schema], float, count, count, float, &[1, 0, 2, 0, 2], count, count, &[0], &bounds].concat();
-            let (record, mut seen) =
-                ([&[kind], float, &9i64.to_be_bytes(), &[0, 0], &value, &[2, 5], &value].concat(), Vec::new());
+            let record = [&[kind], float, &9i64.to_be_bytes(), &[0, 0], &value, &[2, 5], &value].concat();
+            let mut seen = Vec::new();
             record::decode(&record, &mut |entry| {
                 if let WalEntry::Histogram(_, t, histogram) = entry {
                     assert_eq!(histogram.positive_buckets.len(), 2);
@@ -336,7 +341,8 @@ mod tests {
     #[test]
     fn a_replaced_or_damaged_log_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, mut bytes) = (segment_path(dir.path(), 7), Vec::new());
+        let path = segment_path(dir.path(), 7);
+        let mut bytes = Vec::new();
         log(&mut bytes, 5, 3);
         std::fs::write(&path, &bytes).unwrap();
         let mut tail = WalTail::open(dir.path()).unwrap();
@@ -354,7 +360,8 @@ mod tests {
         let value = &1.5f64.to_be_bytes()[..];
         // The start timestamps are 7, the same, none, the same, and 9.
         let samples = [&[11, 10, 100, 14][..], &[2, 0, 1], &[2, 2, 0], &[5, 3, 1], &[2, 0, 2, 4]];
-        let (record, mut seen) = (samples.map(|head| [head, value].concat()).concat(), Vec::new());
+        let record = samples.map(|head| [head, value].concat()).concat();
+        let mut seen = Vec::new();
         let mut each = |entry: WalEntry<'_>| {
             if let WalEntry::Sample(number, t, value) = entry {
                 seen.push((number, t, value));

@@ -94,7 +94,8 @@ impl SlotAssignment {
         let others = staying.map(|(name, other)| (name.as_str(), other.zone.as_str()));
         let members: BTreeMap<&str, &str> = others.chain([(&*self.member.name, &*self.member.zone)]).collect();
         let Some(&zone) = members.get(name) else { return Slots::NONE };
-        let (names, replicas) = (members.keys().copied(), self.member.replicas);
+        let names = members.keys().copied();
+        let replicas = self.member.replicas;
         if replicas < 2
             || members.values().any(|other| other.is_empty())
             || members.values().all(|other| *other == zone)
@@ -176,7 +177,8 @@ impl Shards {
 
     /// Like [`Shards::new`], for a store whose slots do not depend on these external labels.
     pub fn with_replica_labels(member: Member, labels: Vec<String>) -> Self {
-        let (held, schemes) = (watch::Sender::new(None), Mutex::new(Schemes::new(labels)));
+        let held = watch::Sender::new(None);
+        let schemes = Mutex::new(Schemes::new(labels));
         Self(Arc::new(Inner { assignment: Mutex::new(SlotAssignment::new(member)), schemes, held }))
     }
 
@@ -187,7 +189,8 @@ impl Shards {
 
     /// Updates the schemes, given the replica labels and the slots that the other members announce.
     pub(crate) fn update_schemes(&self, mut members: Vec<(Vec<String>, Slots)>) {
-        let (own, hold) = (self.info(), self.0.assignment.lock().member.hold);
+        let own = self.info();
+        let hold = self.0.assignment.lock().member.hold;
         members.push((own.replica_labels, own.slots));
         if self.0.schemes.lock().update(&members, hold, Instant::now()) {
             tracing::info!("a member with other replica labels has joined, or all of them have left");
@@ -244,13 +247,16 @@ impl Shards {
         let mut assignment = self.0.assignment.lock();
         let now = Instant::now();
         assignment.update_others(live, now);
-        let (held, members) = (assignment.held, assignment.others.len() + 1);
+        let held = assignment.held;
+        let members = assignment.others.len() + 1;
         assignment.reassign(now);
         let division = Division { members, held: assignment.held, announced: assignment.announced };
-        let (before, held) = (held, assignment.held);
+        let before = held;
+        let held = assignment.held;
         drop(assignment);
         if before != held {
-            let (took, left) = (held.difference(before).len(), before.difference(held).len());
+            let took = held.difference(before).len();
+            let left = before.difference(held).len();
             tracing::info!(members, held = held.len(), took, left, "the slots of this member changed");
         }
         self.0.held.send_if_modified(|known| known.replace(held) != Some(held));

@@ -69,7 +69,8 @@ impl Members {
         let siblings = peers.peers().iter().filter_map(|peer| {
             let live = peer.live().filter(|live| live.identity.instance_id != self.instance_id)?;
             let shards = live.identity.shards.as_ref().filter(|shards| shards.group == group)?;
-            let (name, address) = (shards.member.clone(), peer.address().to_string());
+            let name = shards.member.clone();
+            let address = peer.address().to_string();
             let sibling =
                 Sibling { name, address, slots: shards.slots, shards: shards.clone(), channel: live.channel.clone() };
             Some((live.identity.instance_id.clone(), sibling))

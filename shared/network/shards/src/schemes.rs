@@ -61,10 +61,13 @@ mod tests {
     #[test]
     fn the_slots_of_another_scheme_are_served_until_nobody_needs_them() {
         let own = vec!["replica".to_owned()];
-        let (mut schemes, hold, start) = (Schemes::new(own.clone()), Duration::from_secs(60), Instant::now());
+        let mut schemes = Schemes::new(own.clone());
+        let hold = Duration::from_secs(60);
+        let start = Instant::now();
         let [a, b] = ["a", "b"].map(|replica| Labels::from_pairs([("cluster", "east"), ("replica", replica)]));
         assert_eq!(schemes.slot(&a, 0), schemes.slot(&b, 0));
-        let (half, previous): (Slots, Slots) = ((0..64).collect(), [Slots::of_block(&a, 0)].into_iter().collect());
+        let half: Slots = (0..64).collect();
+        let previous: Slots = [Slots::of_block(&a, 0)].into_iter().collect();
         for (seconds, members, expected) in [
             (0, vec![(own.clone(), half)], Slots::NONE),
             (1, vec![(own.clone(), Slots::ALL), (Vec::new(), half)], previous),

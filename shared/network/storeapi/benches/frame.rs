@@ -31,7 +31,8 @@ const SERIES: usize = 64;
 /// Returns a frame of series with nine labels and chunks of 285 bytes each.
 fn frame(chunks: i64) -> Frame {
     let series = |i: usize| {
-        let (pod, instance) = (format!("api-6f7c9d-{i:05}"), format!("10.0.{i}.7:8080"));
+        let pod = format!("api-6f7c9d-{i:05}");
+        let instance = format!("10.0.{i}.7:8080");
         let fixed =
             [("__name__", "http_requests_total"), ("cluster", "europe-west-1"), ("code", "200"), ("job", "api")];
         let own = [

@@ -69,7 +69,8 @@ impl AnswerWriter {
     /// Creates the answer to `request`, and the stream from which the client receives it.
     pub fn new(request: &SelectRequest, limits: AnswerLimits) -> (Self, SelectStream) {
         let (frames, receiver) = mpsc::channel(FRAMES_AHEAD);
-        let (requested, partial_response) = (request.limit as u64, request.partial_response);
+        let requested = request.limit as u64;
+        let partial_response = request.partial_response;
         let writer = Self { frames, limits, requested, partial_response, sent: Sent::default() };
         (writer, Box::pin(ReceiverStream::new(receiver)))
     }

@@ -120,7 +120,8 @@ impl Fingerprints {
             }
         }
         let one = |request: &FingerprintsRequest| {
-            let (mut client, request) = (client.clone(), request.to_proto());
+            let mut client = client.clone();
+            let request = request.to_proto();
             async move { Ok(Self::from_proto(client.list(request).await?.into_inner())) }
         };
         Ok(join_all(requests.iter().map(one)).await)

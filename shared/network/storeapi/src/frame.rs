@@ -73,7 +73,8 @@ impl DecodedFrame {
     pub fn decode(frame: Bytes) -> Result<Self, FrameError> {
         let mut unknown_encodings = Vec::new();
         let mut cursor = Cursor::new(&frame);
-        let (mut content, mut meaning) = (None, None);
+        let mut content = None;
+        let mut meaning = None;
         while let Some((number, field)) = cursor.field()? {
             let Field::Bytes(start, end) = field else { continue };
             content = match number {
@@ -116,7 +117,8 @@ struct Decoding {
 }
 
 fn batch(mut cursor: Cursor<'_>, unknown: &mut Vec<String>) -> Result<Vec<ChunkSeries>, FrameError> {
-    let (mut all, mut decoding) = (Vec::with_capacity(64), Decoding::default());
+    let mut all = Vec::with_capacity(64);
+    let mut decoding = Decoding::default();
     // Sources are read first because they may follow the series that refer to them.
     let sources = sources::read(cursor)?;
     while let Some((number, field)) = cursor.field()? {
@@ -133,7 +135,8 @@ fn series(
     decoding: &mut Decoding,
     unknown: &mut Vec<String>,
 ) -> Result<ChunkSeries, FrameError> {
-    let (mut fields, mut changes) = (LabelFields::new(), None);
+    let mut fields = LabelFields::new();
+    let mut changes = None;
     let mut chunks = Vec::new();
     while let Some((number, field)) = cursor.field()? {
         match (number, field) {
@@ -164,7 +167,9 @@ fn aggr_chunk(
     sources: &[Arc<Source>],
     unknown: &mut Vec<String>,
 ) -> Result<Option<AggrChunk>, FrameError> {
-    let (mut mint, mut maxt, mut source) = (0, 0, 0);
+    let mut mint = 0;
+    let mut maxt = 0;
+    let mut source = 0;
     let mut raw = None;
     let mut aggregated: Option<Box<Aggregated>> = None;
     while let Some((number, field)) = cursor.field()? {
@@ -204,7 +209,8 @@ fn aggr_chunk(
 }
 
 fn chunk(mut cursor: Cursor<'_>, unknown: &mut Vec<String>) -> Result<Option<Chunk>, FrameError> {
-    let (mut wire_type, mut data) = (0u64, Bytes::new());
+    let mut wire_type = 0u64;
+    let mut data = Bytes::new();
     while let Some((number, field)) = cursor.field()? {
         match (number, field) {
             (1, Field::Varint(value)) => wire_type = value,
@@ -347,7 +353,9 @@ fn put_series(out: &mut BytesMut, series: &ChunkSeries, (labels, len): (&[u8], u
 }
 
 fn put_all_series(out: &mut BytesMut, all: &[ChunkSeries], format: LabelFormat) {
-    let (sources, mut labels, mut previous) = (Sources::of(all), BytesMut::new(), None);
+    let sources = Sources::of(all);
+    let mut labels = BytesMut::new();
+    let mut previous = None;
     // The position of the labels of each series, and the length of its message.
     let mut places = Vec::with_capacity(all.len());
     for series in all {

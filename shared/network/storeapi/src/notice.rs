@@ -244,7 +244,9 @@ pub fn quotes_not_served(text: &str) -> bool {
 /// Returns the notice about times that have only data of a coarser resolution, in ms.
 pub fn coarser(range: TimeRange, resolution: i64) -> Notice {
     let (unit, length) = UNITS.into_iter().find(|(_, length)| resolution % length == 0).unwrap_or(UNITS[3]);
-    let (from, until, name) = (rfc3339(range.mint), rfc3339(range.maxt), format!("{}{unit}", resolution / length));
+    let from = rfc3339(range.mint);
+    let until = rfc3339(range.maxt);
+    let name = format!("{}{unit}", resolution / length);
     let text = format!(
         "between {from} and {until} there are only data with a resolution of {name}; max_source_resolution={name} includes them"
     );
@@ -391,7 +393,8 @@ fn parse_missing(text: &str, now: i64) -> Option<MissingData> {
 
 /// Parses printed labels at the start of a text. Returns them and the rest of the text.
 pub fn take_labels(text: &str) -> Option<(Labels, &str)> {
-    let (mut pairs, mut rest) = (Vec::new(), text.strip_prefix('{')?);
+    let mut pairs = Vec::new();
+    let mut rest = text.strip_prefix('{')?;
     while !rest.starts_with('}') {
         let (name, after) =
             take_quoted(rest).or_else(|| Some(rest.split_at(rest.find('=')?)).map(|(a, b)| (a.into(), b)))?;
@@ -430,7 +433,8 @@ mod tests {
 
     #[test]
     fn each_message_keeps_its_wording_and_has_its_cause() {
-        let (east, west) = (r#"{zone="east"}"#, Labels::from_pairs([("team", "a"), ("zone", "west")]));
+        let east = r#"{zone="east"}"#;
+        let west = Labels::from_pairs([("team", "a"), ("zone", "west")]);
         let data = |component: &str, labels: &str, since, replica_answers| MissingData {
             component: component.to_owned(),
             endpoint: "s:1".to_owned(),
@@ -458,8 +462,8 @@ mod tests {
             assert_eq!(text, format!("{} s:1 {state}: reset: by peer", data.component));
             assert_eq!(cause(&text), Cause::Missing(data.into()));
         }
-        let (store, error) =
-            (data("store", r#"{team="a"}"#, 100_000, false), StoreError::new(ErrorKind::Timeout, "reset: by peer"));
+        let store = data("store", r#"{team="a"}"#, 100_000, false);
+        let error = StoreError::new(ErrorKind::Timeout, "reset: by peer");
         let text = failed(&store, [&store.labels, &west].into_iter(), &error);
         let sets = r#"{team="a"}, {team="a", zone="west"}"#;
         assert_eq!(text, format!("store s:1 with {sets} is late, its data are missing or incomplete: reset: by peer"));

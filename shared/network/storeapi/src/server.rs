@@ -100,12 +100,15 @@ impl ServerStreamingService<thanos::SeriesRequest> for SeriesMethod {
     fn call(&mut self, request: Request<thanos::SeriesRequest>) -> Self::Future {
         let store = Arc::clone(&self.0);
         Box::pin(async move {
-            let (tenant, slots) = (tenant(request.metadata())?, slots(request.metadata())?);
+            let tenant = tenant(request.metadata())?;
+            let slots = slots(request.metadata())?;
             let takes_infos = takes_infos(request.metadata());
             let encodings = Encodings::of_client(request.metadata());
             let request =
                 SelectRequest { tenant, slots, takes_infos, ..SelectRequest::from_proto(request.into_inner())? };
-            let (batch, policy, sources) = (request.batch_size.max(1), request.partial_response, request.sources);
+            let batch = request.batch_size.max(1);
+            let policy = request.partial_response;
+            let sources = request.sources;
             let skip_chunks = request.skip_chunks;
             let frames = store.select(request).await?;
             let frames =
@@ -132,7 +135,8 @@ impl UnaryService<thanos::LabelNamesRequest> for LabelNamesMethod {
     fn call(&mut self, request: Request<thanos::LabelNamesRequest>) -> Self::Future {
         let store = Arc::clone(&self.0);
         Box::pin(async move {
-            let (tenant, slots) = (tenant(request.metadata())?, slots(request.metadata())?);
+            let tenant = tenant(request.metadata())?;
+            let slots = slots(request.metadata())?;
             let takes_infos = takes_infos(request.metadata());
             let request =
                 LabelsRequest { tenant, slots, takes_infos, ..LabelsRequest::from_names_proto(request.into_inner())? };
@@ -150,7 +154,8 @@ impl UnaryService<thanos::LabelValuesRequest> for LabelValuesMethod {
     fn call(&mut self, request: Request<thanos::LabelValuesRequest>) -> Self::Future {
         let store = Arc::clone(&self.0);
         Box::pin(async move {
-            let (tenant, slots) = (tenant(request.metadata())?, slots(request.metadata())?);
+            let tenant = tenant(request.metadata())?;
+            let slots = slots(request.metadata())?;
             let takes_infos = takes_infos(request.metadata());
             let request =
                 LabelsRequest { tenant, slots, takes_infos, ..LabelsRequest::from_values_proto(request.into_inner())? };
@@ -184,7 +189,9 @@ fn split_into_batches(frame: Result<Frame, StoreError>, batch: usize) -> Vec<Res
         Ok(frame) => return vec![Ok(frame)],
         Err(error) => return vec![Err(error.into())],
     };
-    let (mut parts, mut part, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut part = Vec::new();
+    let mut bytes = 0;
     for one in series {
         let size = one.size_bytes();
         if part.len() >= batch || !part.is_empty() && bytes + size > MAX_FRAME_BYTES {

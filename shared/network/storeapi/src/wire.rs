@@ -127,7 +127,8 @@ impl<'a> Cursor<'a> {
     /// # Errors
     /// [`FrameError`] if it is malformed.
     pub fn label(mut self) -> Result<(&'a str, &'a str), FrameError> {
-        let (mut name, mut value) = ("", "");
+        let mut name = "";
+        let mut value = "";
         while let Some((number, field)) = self.field()? {
             match (number, field) {
                 (1, Field::Bytes(start, end)) => name = self.text(start, end)?,

@@ -210,7 +210,8 @@ async fn a_generated_client_can_decode_the_frames() {
 /// Returns the encodings and samples of the only series in a response.
 fn read(message: thanos::SeriesResponse) -> (Vec<i32>, Samples) {
     let Some(thanos::series_response::Result::Series(series)) = message.result else { panic!("one series") };
-    let (mut encodings, mut samples) = (Vec::new(), Samples::default());
+    let mut encodings = Vec::new();
+    let mut samples = Samples::default();
     for chunk in series.chunks {
         let raw = chunk.raw.unwrap();
         encodings.push(raw.r#type);

@@ -34,7 +34,8 @@ pub fn flag_facts(flags: &Effective) -> Service {
 pub(crate) fn reporter(identity: &Service, component: &str, readiness: &Readiness, tls: &TlsMetrics) -> Reporter {
     let id = format!("{}-{component}", identity.process);
     let reporter = Reporter::new(Service { id, component: component.to_owned(), ..identity.clone() });
-    let (readiness, tls) = (readiness.clone(), tls.clone());
+    let readiness = readiness.clone();
+    let tls = tls.clone();
     reporter.add_known(move |own| {
         own.notes = readiness.report().1;
         let certificates = tls.states().into_iter().map(|(purpose, state)| Certificate {

@@ -154,7 +154,9 @@ impl GrpcFlags {
 
     /// Returns the TLS settings of the server, or `None` if TLS is disabled.
     pub fn tls(&self) -> Result<Option<TlsServerFiles>, farview_config::Error> {
-        let (cert, key, ca) = (self.tls_cert.as_ref(), self.tls_key.as_ref(), self.tls_client_ca.as_ref());
+        let cert = self.tls_cert.as_ref();
+        let key = self.tls_key.as_ref();
+        let ca = self.tls_client_ca.as_ref();
         let files = TlsServerFiles::from_pair("grpc-server-tls", cert, key, ca)?;
         Ok(files.map(|files| TlsServerFiles {
             min_version: self.tls_min_version,

@@ -177,7 +177,8 @@ async fn report_health(
     while_draining: bool,
     stop: CancellationToken,
 ) -> Infallible {
-    let (mut ready, mut is_serving) = (readiness.subscribe_serving(), false);
+    let mut ready = readiness.subscribe_serving();
+    let mut is_serving = false;
     let names = || std::iter::once("").chain(names.iter().copied());
     loop {
         let is_ready = *ready.borrow_and_update();

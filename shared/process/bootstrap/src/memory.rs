@@ -52,7 +52,8 @@ pub fn fit_memory(flag: &str, wanted: u64, percent: u64) -> u64 {
 fn limit_of(groups: &str, root: &Path) -> Option<u64> {
     let limits = groups.lines().filter_map(|line| {
         let mut fields = line.splitn(3, ':').skip(1);
-        let (controllers, path) = (fields.next()?, fields.next()?);
+        let controllers = fields.next()?;
+        let path = fields.next()?;
         match controllers {
             "" => lowest_limit(root, path, "memory.max"),
             _ if controllers.split(',').any(|name| name == "memory") => {

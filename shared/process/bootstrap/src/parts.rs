@@ -109,7 +109,8 @@ impl EmbeddedServices {
     pub async fn build(parts: Vec<EmbeddedService>, flags: &ServiceFlags, process: Process) -> anyhow::Result<Self> {
         let http = Listener::bind("HTTP", &flags.http.address).await?;
         let routes = Arc::new(Mutex::new(Router::new()));
-        let (mut neighbours, mut built) = (Vec::new(), Vec::new());
+        let mut neighbours = Vec::new();
+        let mut built = Vec::new();
         let last = parts.len() - 1;
         for (number, EmbeddedService { name, build }) in parts.into_iter().enumerate() {
             let public = number == last;
@@ -124,7 +125,8 @@ impl EmbeddedServices {
             neighbours.extend(address.filter(|_| grpc.lock().take().is_none()));
             built.push((name, run));
         }
-        let (own, names) = (routes.lock().clone(), Vec::from_iter(built.iter().map(|(name, _)| *name)));
+        let own = routes.lock().clone();
+        let names = Vec::from_iter(built.iter().map(|(name, _)| *name));
         let for_all = post({
             let own = own.clone();
             move |request| for_all(own, names, request)
@@ -151,7 +153,8 @@ impl EmbeddedServices {
         let mut running: Vec<(CancellationToken, JoinHandle<anyhow::Result<()>>)> = Vec::new();
         for (at, (name, run)) in self.parts.into_iter().enumerate() {
             let own = if at == public { stop.clone() } else { CancellationToken::new() };
-            let (run, ended) = (run(own.clone()), stop.clone().drop_guard());
+            let run = run(own.clone());
+            let ended = stop.clone().drop_guard();
             running.push((
                 own,
                 tokio::spawn(async move {
@@ -172,7 +175,8 @@ impl EmbeddedServices {
 
 /// Passes a request on to each service that has its path. Returns the first failure, or else the last response.
 async fn for_all(routes: Router, services: Vec<&'static str>, request: Request) -> Response {
-    let (head, mut last) = (request.into_parts().0, None);
+    let head = request.into_parts().0;
+    let mut last = None;
     for service in services {
         let mut request = Request::from_parts(head.clone(), Body::empty());
         *request.uri_mut() = format!("/{service}{}", head.uri.path()).parse().unwrap_or_default();

@@ -85,7 +85,8 @@ impl Process {
         shared_listeners: SharedListeners,
         neighbours: Vec<SocketAddr>,
     ) -> Self {
-        let (registry, readiness) = (self.registry.part(component), self.readiness.part(component));
+        let registry = self.registry.part(component);
+        let readiness = self.readiness.part(component);
         self.registry.register(|r| readiness.register(r, component));
         let http_metrics = registry.register(|r| HttpMetrics::register(r, self.request_log.clone()));
         let (tasks, failed) = TaskGroup::new();

@@ -99,7 +99,8 @@ impl Servers {
         let stop = CancellationToken::new();
         // Ensures that the servers stop listening however this function ends.
         let _stop_on_drop = stop.clone().drop_guard();
-        let (http_cut, grpc_cut) = (CancellationToken::new(), CancellationToken::new());
+        let http_cut = CancellationToken::new();
+        let grpc_cut = CancellationToken::new();
         let http = try_join_all(
             additional.into_iter().chain([http]).map(|server| server.serve(stop.clone(), http_cut.clone())),
         );

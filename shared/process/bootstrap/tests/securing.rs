@@ -129,7 +129,8 @@ async fn the_web_configuration_is_applied_and_reloaded() {
         let tls = client(dir, false, b"http/1.1").connect(name, stream).await.unwrap();
         get(tls, authorization).await
     };
-    let (first, second) = ("Authorization: Basic YWxpY2U6Zmlyc3Q=\r\n", "Authorization: Basic YWxpY2U6c2Vjb25k\r\n");
+    let first = "Authorization: Basic YWxpY2U6Zmlyc3Q=\r\n";
+    let second = "Authorization: Basic YWxpY2U6c2Vjb25k\r\n";
     let answer = fetch("").await;
     assert!(answer.starts_with("HTTP/1.1 401 ") && answer.contains("www-authenticate: Basic"), "{answer}");
     let answer = fetch(first).await;

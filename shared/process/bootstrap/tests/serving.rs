@@ -56,7 +56,8 @@ impl App for Example {
             let requests = Arc::clone(requests);
             move || requests.fetch_add(1, Ordering::SeqCst)
         };
-        let (slow, never) = (begun(&requests), begun(&requests));
+        let slow = begun(&requests);
+        let never = begun(&requests);
         let slow = move || async move {
             slow();
             tokio::time::sleep(Duration::from_millis(600)).await;
@@ -270,7 +271,8 @@ async fn only_clients_that_stop_reading_are_disconnected() {
         stream.write_all(b"GET /large HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await.unwrap();
         stream
     };
-    let (mut idle, mut steady) = (ask().await, ask().await);
+    let mut idle = ask().await;
+    let mut steady = ask().await;
     let mut read = 0;
     // Reads a tenth of the response every 300 ms, which takes longer than the timeout in total.
     let mut part = vec![0; LARGE / 10];

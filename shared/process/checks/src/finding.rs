@@ -79,7 +79,9 @@ impl Finding {
         consequence: impl Into<String>,
         remedy: impl Into<String>,
     ) -> Self {
-        let (summary, consequence, remedy) = (summary.into(), consequence.into(), remedy.into());
+        let summary = summary.into();
+        let consequence = consequence.into();
+        let remedy = remedy.into();
         Self { check: "", severity, summary, places: Vec::new(), since: None, consequence, remedy, command: None }
     }
 
@@ -104,7 +106,8 @@ impl Finding {
 
 /// Joins findings that differ only in their places and times.
 pub(crate) fn merged(findings: Vec<Finding>) -> Vec<Finding> {
-    let (mut merged, mut positions) = (Vec::<Finding>::new(), HashMap::new());
+    let mut merged = Vec::<Finding>::new();
+    let mut positions = HashMap::new();
     for finding in findings {
         let key = (
             finding.check,

@@ -97,7 +97,8 @@ impl<'a> Installation<'a> {
 
     /// Returns whether a query service gets the data of `service`, directly or through other query services.
     pub(crate) fn reads(&self, query: &Service, service: &Service) -> bool {
-        let (mut open, mut seen) = (vec![service.id.as_str()], BTreeSet::new());
+        let mut open = vec![service.id.as_str()];
+        let mut seen = BTreeSet::new();
         while let Some(id) = open.pop() {
             open.extend(self.parents.get(id).into_iter().flatten().filter(|parent| seen.insert(**parent)));
         }
@@ -106,7 +107,8 @@ impl<'a> Installation<'a> {
 
     /// Returns whether two services are endpoints of different query services.
     pub(crate) fn are_in_different_clusters(&self, a: &Service, b: &Service) -> bool {
-        let (a, b) = (self.parents.get(a.id.as_str()), self.parents.get(b.id.as_str()));
+        let a = self.parents.get(a.id.as_str());
+        let b = self.parents.get(b.id.as_str());
         a.zip(b).is_some_and(|(a, b)| a.is_disjoint(b))
     }
 
@@ -118,7 +120,8 @@ impl<'a> Installation<'a> {
     /// Returns pairs of different servers whose external labels differ at most in replica labels. Each server is paired with at most one other,
     /// for which `is_wrong` holds.
     pub(crate) fn namesakes(&self, is_wrong: impl Fn(Server<'a>, Server<'a>) -> bool) -> Vec<(Server<'a>, Server<'a>)> {
-        let (replica_labels, mut groups) = (self.replica_labels(), BTreeMap::<Labels, Vec<Server<'a>>>::new());
+        let replica_labels = self.replica_labels();
+        let mut groups = BTreeMap::<Labels, Vec<Server<'a>>>::new();
         for server in self.servers().filter(|(_, prometheus)| !prometheus.labels.is_empty()) {
             groups.entry(without(&server.1.labels, &replica_labels)).or_default().push(server);
         }

@@ -20,7 +20,8 @@ fn the_manual_lists_exactly_the_checks() {
 }
 
 fn service(component: &str) -> Service {
-    let (id, host) = (component.to_owned(), component.to_owned());
+    let id = component.to_owned();
+    let host = component.to_owned();
     Service { id, host, component: component.to_owned(), started: Some(NOW - HOUR), ..Service::default() }
 }
 

@@ -109,9 +109,12 @@ mod tests {
 
     impl Default for Doc {
         fn default() -> Self {
-            let (ttl, mode) = (PromDuration::from_secs(60), Mode::Fast);
-            let (name, secret_key, list, labels) =
-                ("nobody".to_owned(), Secret::default(), Vec::new(), BTreeMap::new());
+            let ttl = PromDuration::from_secs(60);
+            let mode = Mode::Fast;
+            let name = "nobody".to_owned();
+            let secret_key = Secret::default();
+            let list = Vec::new();
+            let labels = BTreeMap::new();
             let below = Below::default();
             Self { name, on: true, part_size: 64, share: 0.5, ttl, size: None, secret_key, list, labels, mode, below }
         }

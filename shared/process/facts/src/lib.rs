@@ -265,7 +265,8 @@ impl Range {
 
     /// Returns the parts that are not in `others`, which must be sorted.
     pub fn without(self, others: &[Self]) -> Vec<Self> {
-        let (mut parts, mut start) = (Vec::new(), self.0);
+        let mut parts = Vec::new();
+        let mut start = self.0;
         for other in others.iter().chain(&[Self(self.1, self.1)]) {
             parts.extend(Some(Self(start, other.0.min(self.1))).filter(|part| part.duration() > 0));
             start = start.max(other.1);

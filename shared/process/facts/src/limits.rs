@@ -29,7 +29,8 @@ impl Limits {
     }
 
     fn record(&self, endpoint: &str, flag: &str, now: i64) {
-        let (mut hits, key) = (self.0.lock(), (endpoint.to_owned(), flag.to_owned()));
+        let mut hits = self.0.lock();
+        let key = (endpoint.to_owned(), flag.to_owned());
         hits.retain(|_, hit| now - hit.last <= KEPT_FOR);
         if hits.len() < MAX_ENTRIES || hits.contains_key(&key) {
             let new =

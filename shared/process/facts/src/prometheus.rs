@@ -55,7 +55,8 @@ impl Prometheus {
 /// since version 3.9. `state_file` is the name of that file.
 pub fn waits_for_upload(flags: &BTreeMap<String, String>, state_file: &str) -> bool {
     let path = |name: &str| Path::new(flags.get(name).map_or("", String::as_str));
-    let (a, b) = (path("storage.tsdb.path").join(state_file), path("storage.tsdb.delay-compact-file.path"));
+    let a = path("storage.tsdb.path").join(state_file);
+    let b = path("storage.tsdb.delay-compact-file.path");
     let parts = |path: &Path| path.components().filter(|part| *part != Component::CurDir).collect::<PathBuf>();
     // The folder that relative paths start from is unknown.
     if a.is_absolute() == b.is_absolute() { parts(&a) == parts(b) } else { a.file_name() == b.file_name() }

@@ -99,7 +99,8 @@ impl Reporter {
 
     /// Like [`Self::report`], for a caller who may see the facts that are withheld from others.
     pub async fn full_report(&self, request: Request) -> Report {
-        let (received, limit) = (crate::now(), Duration::from_millis(request.timeout).min(MAX_TIMEOUT));
+        let received = crate::now();
+        let limit = Duration::from_millis(request.timeout).min(MAX_TIMEOUT);
         let own = Service { limits: self.limits.recent(received), ..Service::clone(&self.identity) };
         let inquiry =
             Arc::new(Inquiry { request, report: Mutex::new(Report { services: vec![own], ..Report::default() }) });

@@ -67,7 +67,8 @@ pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
 /// Blocks the thread until a future is ready. The future must not need a runtime, as is the case for receivers of channels.
 pub fn wait<T>(future: impl Future<Output = T>) -> T {
     let Some(simulation) = simulation() else { return futures::executor::block_on(future) };
-    let (mut future, mut output) = (pin!(future), None);
+    let mut future = pin!(future);
+    let mut output = None;
     simulation.wait(&mut |context| {
         output = Some(std::task::ready!(future.as_mut().poll(context)));
         Poll::Ready(())

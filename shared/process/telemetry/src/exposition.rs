@@ -76,7 +76,8 @@ fn classic(text: &str) -> String {
 
 /// Removes the exemplar, which follows the value after ` # `. The same characters may also occur within a quoted label value.
 fn without_exemplar(line: &str) -> &str {
-    let (mut quoted, mut escaped) = (false, false);
+    let mut quoted = false;
+    let mut escaped = false;
     for (at, c) in line.char_indices() {
         match c {
             _ if escaped => escaped = false,

@@ -242,7 +242,8 @@ mod tests {
     fn a_process_is_ready_while_all_latches_are_open() {
         let readiness = Readiness::new();
         assert!(readiness.is_ready());
-        let (a, b) = (readiness.latch("a"), readiness.latch("b"));
+        let a = readiness.latch("a");
+        let b = readiness.latch("b");
         assert!(!readiness.is_ready());
         assert!(a.open() && !a.open());
         b.close("no answer yet");
@@ -257,7 +258,8 @@ mod tests {
     #[test]
     fn a_process_is_ready_when_all_its_services_are() {
         let parent = Readiness::new();
-        let (a, b) = (parent.part("a"), parent.part("b"));
+        let a = parent.part("a");
+        let b = parent.part("b");
         assert!(parent.is_ready());
         let latch = a.latch("Prometheus");
         latch.close("connection refused");
@@ -298,7 +300,8 @@ mod tests {
 
     #[test]
     fn status_is_a_metric() {
-        let (registry, readiness) = (RootRegistry::empty(), Readiness::new());
+        let registry = RootRegistry::empty();
+        let readiness = Readiness::new();
         registry.register(|r| readiness.register(r, "query"));
         let latch = readiness.latch("x");
         let text = registry.render(Exposition::Prometheus);

@@ -80,7 +80,8 @@ impl From<Registry> for RootRegistry {
 fn merge_families(texts: &str) -> String {
     let mut families: Vec<String> = Vec::new();
     let mut places: HashMap<&str, usize> = HashMap::new();
-    let (mut place, mut described) = (0, false);
+    let mut place = 0;
+    let mut described = false;
     for line in texts.lines().filter(|line| *line != "# EOF") {
         // The encoder starts every family with its help line.
         if let Some(name) = line.strip_prefix("# HELP ").and_then(|rest| rest.split(' ').next()) {
@@ -118,7 +119,8 @@ mod tests {
             registry.register("calls", "Calls", counter.clone());
             counter
         };
-        let (a, b) = (registry.part("a"), registry.part("b"));
+        let a = registry.part("a");
+        let b = registry.part("b");
         a.register(calls).inc();
         a.register(|registry| registry.register("only_a", "Of a", Counter::<u64>::default()));
         b.register(calls).inc_by(2);

@@ -118,7 +118,8 @@ impl<T> Default for Policy<T> {
 impl<T> Policy<T> {
     fn new(section: Section<T>, global: &Options) -> Result<Self, String> {
         let Options { level, decision } = if section.options.are_blank() { global } else { &section.options };
-        let (start, end) = (decision.log_start.unwrap_or_default(), decision.log_end.unwrap_or_default());
+        let start = decision.log_start.unwrap_or_default();
+        let end = decision.log_end.unwrap_or_default();
         let min_level = match level.to_ascii_uppercase().as_str() {
             "" | "DEBUG" => Level::DEBUG,
             "INFO" => Level::INFO,

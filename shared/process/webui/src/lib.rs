@@ -161,7 +161,8 @@ pub fn mount(pages: Pages, routes: Router, route: &str, external: &str) -> anyho
         );
         Ok(prefix.to_owned())
     });
-    let (route, external) = (route?, external?);
+    let route = route?;
+    let external = external?;
     if !route.is_empty() {
         return Ok(nest(pages, &route, routes).route("/", get(Redirect::temporary(&format!("{route}/")))));
     }

@@ -15,7 +15,8 @@ const OFFLINE: &str =
 
 /// Runs the build script in `dir` with this npm. Returns its output for cargo and the generated list of files.
 fn build(dir: &Path, profile: &str, npm: Option<&str>) -> (String, String) {
-    let (programs, out) = (dir.join("programs"), dir.join("out"));
+    let programs = dir.join("programs");
+    let out = dir.join("out");
     for folder in [&programs, &out] {
         let _ = fs::remove_dir_all(folder);
         fs::create_dir_all(folder).unwrap();

@@ -60,7 +60,8 @@ impl BlockContent {
     /// # Errors
     /// [`BlockError::Content`] with the first difference.
     pub fn compare(&self, meta: &BlockMeta) -> Result<(), BlockError> {
-        let (stats, range) = (&meta.stats, meta.range());
+        let stats = &meta.stats;
+        let range = meta.range();
         // The statistics still include deleted series.
         if stats.num_tombstones == 0 && stats.num_series > 0 {
             for (name, found, stated) in
@@ -72,7 +73,8 @@ impl BlockContent {
             }
         }
         if !self.range.is_empty() && (self.range.mint < range.mint || self.range.maxt > range.maxt) {
-            let (first, last) = (rfc3339(self.range.mint), rfc3339(self.range.maxt));
+            let first = rfc3339(self.range.mint);
+            let last = rfc3339(self.range.maxt);
             return Err(wrong(format!("it has samples from {first} to {last}, outside of its time range")));
         }
         Ok(())

@@ -16,7 +16,8 @@ pub async fn download(bucket: &Bucket, block: &FetchedBlock, folder: &Path) -> R
     let id = block.meta.ulid;
     let chunks = folder.join("chunks");
     tokio::fs::create_dir_all(&chunks).await.map_err(BlockError::io(&chunks))?;
-    let (path, bare) = (folder.join("meta.json"), BlockMeta { thanos: None, ..block.meta.as_ref().clone() });
+    let path = folder.join("meta.json");
+    let bare = BlockMeta { thanos: None, ..block.meta.as_ref().clone() };
     tokio::fs::write(&path, bare.to_json()).await.map_err(BlockError::io(&path))?;
     let listed = block.meta.thanos.iter().flat_map(|thanos| &thanos.files);
     for file in listed.filter(|file| file.rel_path != "meta.json") {

@@ -148,7 +148,8 @@ fn version(object: &Object) -> Version {
 impl MetaFetcher {
     /// Creates a fetcher that reads the metadata of up to `concurrency` blocks at a time and caches it in `folder`, if given.
     pub fn new(bucket: Bucket, folder: Option<PathBuf>, concurrency: usize) -> Self {
-        let (metas, marks) = (HashMap::new(), HashMap::new());
+        let metas = HashMap::new();
+        let marks = HashMap::new();
         Self {
             bucket,
             folder,
@@ -263,7 +264,8 @@ impl MetaFetcher {
             .filter_map(|(id, objects)| Some((*id, objects.meta.clone()?)))
             .filter(|(id, object)| self.metas.get(id).is_none_or(|(known, _)| *known != version(object)))
             .collect();
-        let (bucket, folder) = (&self.bucket, self.folder.as_deref());
+        let bucket = &self.bucket;
+        let folder = self.folder.as_deref();
         let reads = wanted.into_iter().map(|(id, object)| async move {
             let read = match folder.and_then(|folder| read_cached(folder, id, &object)) {
                 Some(meta) => Ok(meta),

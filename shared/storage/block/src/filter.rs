@@ -167,7 +167,8 @@ mod tests {
     }
 
     fn left(mut blocks: Blocks, filter: impl FnOnce(&mut Blocks, &mut ExcludedBlocks)) -> Vec<BlockId> {
-        let (before, mut excluded) = (blocks.len(), ExcludedBlocks::new());
+        let before = blocks.len();
+        let mut excluded = ExcludedBlocks::new();
         filter(&mut blocks, &mut excluded);
         assert_eq!(before, blocks.len() + excluded.len());
         blocks.into_keys().collect()

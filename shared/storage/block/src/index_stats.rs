@@ -27,9 +27,12 @@ pub(crate) fn measure(folder: &Path, files: &[BlockFile]) -> Result<IndexStats, 
     let wrong = |error: FormatError| BlockError::Corrupt { path: path.clone(), reason: error.to_string() };
     let version = IndexVersion::decode(&read(0, INDEX_HEAD_LEN as u64)?).map_err(wrong)?;
     let toc = Toc::decode(&read(len.saturating_sub(TOC_LEN as u64), len)?).map_err(wrong)?;
-    let (mut at, end) = (toc.series_range().start, toc.series_range().end.min(len));
+    let mut at = toc.series_range().start;
+    let end = toc.series_range().end.min(len);
     let mut sizes = Sizes { files, stats: IndexStats::default(), last: None };
-    let (mut window, mut base, mut entry) = (Vec::new(), at, SeriesEntry::default());
+    let mut window = Vec::new();
+    let mut base = at;
+    let mut entry = SeriesEntry::default();
     loop {
         if version == IndexVersion::V2 {
             at = at.next_multiple_of(series::SERIES_ALIGN);
@@ -65,7 +68,8 @@ impl Sizes<'_> {
     fn series(&mut self, len: u64, entry: &SeriesEntry) {
         self.stats.series_max_size = self.stats.series_max_size.max(len);
         for chunk in &entry.chunks {
-            let (segment, offset) = (chunk.reference.segment(), chunk.reference.offset());
+            let segment = chunk.reference.segment();
+            let offset = chunk.reference.offset();
             match self.last {
                 Some((last, start)) if last == segment => self.chunk(u64::from(offset.saturating_sub(start))),
                 _ => self.end_of_segment(),

@@ -159,7 +159,8 @@ pub(crate) fn assess<'a>(
         };
         rollup.schema.intern(&mut schemas);
         let groups = groups.entry(rollup.schema.replica_labels.clone()).or_insert_with_key(by_group);
-        let (group, range) = (groups.get(labels(&block.meta)).map_or(&[][..], Vec::as_slice), block.meta.range());
+        let group = groups.get(labels(&block.meta)).map_or(&[][..], Vec::as_slice);
+        let range = block.meta.range();
         rollup.state = state(&description, range, group);
         rollup.is_edited = is_edited(&description, range, group);
         if rollup.is_final() {
@@ -281,7 +282,8 @@ mod tests {
     fn a_roll_up_is_outdated_only_by_changes_in_its_own_time() {
         let [early, before, own, after] =
             [(0, 6), (6, 8), (8, 16), (16, 24)].map(|(from, to)| block(hours(from, to), &[]));
-        let (range, mut description) = (hours(8, 16), Description::default());
+        let range = hours(8, 16);
+        let mut description = Description::default();
         description.add_block(&before.meta, range);
         description.add_block(&own.meta, range);
         let state = |blocks: &[&FetchedBlock]| state(&description, range, blocks);

@@ -310,7 +310,8 @@ impl Shipper {
         let mut holdings = Holdings::new(&found, &self.config);
         for block in wanted {
             self.metrics.backlog.set(shipped.backlog as i64);
-            let (id, range) = (block.meta.ulid, block.meta.range());
+            let id = block.meta.ulid;
+            let range = block.meta.range();
             let is_stopped = first_error.is_some() && !self.config.allow_out_of_order;
             match holdings.choose(&block.meta, labels, self.config.upload_compacted) {
                 Choice::Present => {
@@ -435,7 +436,8 @@ impl Shipper {
 
     /// Returns the blocks of the data folder, oldest first, and the error of the first block that cannot be read.
     fn local_blocks(&self) -> Result<(Vec<Local>, Option<BlockError>), BlockError> {
-        let (mut blocks, mut wrong) = (Vec::new(), None);
+        let mut blocks = Vec::new();
+        let mut wrong = None;
         let root = &self.config.folder;
         for entry in std::fs::read_dir(root).map_err(BlockError::io(root))? {
             let entry = entry.map_err(BlockError::io(root))?;
@@ -481,8 +483,10 @@ impl Shipper {
             source: self.config.source.clone(),
             ..ThanosMeta::default()
         });
-        let (place, config) = (stage.folder().to_owned(), self.config.clone());
-        let (hash, reencode) = (self.config.hash, self.config.reencode);
+        let place = stage.folder().to_owned();
+        let config = self.config.clone();
+        let hash = self.config.hash;
+        let reencode = self.config.reencode;
         let describe = move || -> Result<_, BlockError> {
             let mut files = describe(&place, hash)?;
             let unsupported = encodings::unsupported(&place, &files).unwrap_or_else(|error| {

@@ -19,7 +19,8 @@ fn bucket(folder: &Path) -> Bucket {
 /// Returns the encodings and the samples of each series, without start timestamps.
 fn content(folder: &Path) -> (BTreeSet<u8>, BTreeMap<Labels, Samples>) {
     let block = LocalBlock::open(folder).unwrap();
-    let (mut encodings, mut all) = (BTreeSet::new(), BTreeMap::new());
+    let mut encodings = BTreeSet::new();
+    let mut all = BTreeMap::new();
     for series in block.series(&[], TimeRange::ALL, usize::MAX).unwrap() {
         let mut samples = Samples::default();
         for chunk in block.chunks(&series).unwrap() {
@@ -82,13 +83,15 @@ async fn blocks_that_thanos_cannot_read_are_counted_or_reencoded() {
         assert_eq!([counted("new_encoding_blocks"), counted("reencoded_blocks")], [!reencode, reencode], "{text}");
         for block in &blocks {
             let uploaded = into.join(block.file_name().unwrap());
-            let ((_, before), (encodings, after)) = (content(block), content(&uploaded));
+            let (_, before) = content(block);
+            let (encodings, after) = content(&uploaded);
             assert_eq!(encodings.iter().any(|number| *number > 3), !reencode, "{encodings:?}");
             assert!(before.keys().eq(after.keys()));
             for (labels, samples) in &after {
                 assert!(same(samples, &before[labels]), "{labels}");
             }
-            let (meta, old) = (BlockMeta::read(&uploaded).unwrap(), BlockMeta::read(block).unwrap());
+            let meta = BlockMeta::read(&uploaded).unwrap();
+            let old = BlockMeta::read(block).unwrap();
             assert_eq!((meta.stats.num_samples, meta.stats.num_series), (old.stats.num_samples, old.stats.num_series));
             for file in meta.thanos.unwrap().files.iter().filter(|file| file.size_bytes > 0) {
                 assert_eq!(std::fs::metadata(uploaded.join(&file.rel_path)).unwrap().len(), file.size_bytes);

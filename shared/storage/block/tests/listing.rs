@@ -11,7 +11,8 @@ fn open(yaml: &str) -> Bucket {
 
 /// Returns a server and its bucket with the given keys and contents.
 async fn bucket_with(objects: &[(String, &str)]) -> (Cloud, Bucket) {
-    let (server, client) = (Cloud::moto(None).await.unwrap(), reqwest::Client::new());
+    let server = Cloud::moto(None).await.unwrap();
+    let client = reqwest::Client::new();
     let address = server.address();
     client.put(format!("http://{address}/blocks")).send().await.unwrap().error_for_status().unwrap();
     for (key, body) in objects {
@@ -24,7 +25,8 @@ async fn bucket_with(objects: &[(String, &str)]) -> (Cloud, Bucket) {
 
 #[tokio::test]
 async fn folders_that_are_objects_are_ignored_and_deleted_with_their_block() {
-    let (id, gone) = (BlockId::generate(), BlockId::generate());
+    let id = BlockId::generate();
+    let gone = BlockId::generate();
     let files = ["meta.json", "index", "chunks/000001"].map(|path| (format!("{id}/{path}"), "x"));
     let folders = [id, gone].map(|id| [(format!("{id}/"), ""), (format!("{id}/chunks/"), "")]).concat();
     let (_server, bucket) = bucket_with(&[&files[..], &folders].concat()).await;

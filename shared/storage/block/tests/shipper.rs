@@ -93,7 +93,8 @@ impl Setup {
             assert!(thanos.files.len() >= 3 && *thanos.segment_files == ["000001"]);
             // Determine the largest chunk independently, by reading the segment.
             let segment: bytes::Bytes = std::fs::read(block.join("chunks/000001")).unwrap().into();
-            let (mut at, mut largest) = (segment::SEGMENT_HEAD_LEN, 0);
+            let mut at = segment::SEGMENT_HEAD_LEN;
+            let mut largest = 0;
             while at < segment.len() {
                 let len = segment::read(&segment, at).unwrap().stored().len();
                 (at, largest) = (at + len, largest.max(len));
@@ -186,7 +187,8 @@ async fn files_that_are_deleted_during_an_upload_are_uploaded_again() {
     let setup = setup().await;
     let blocks = setup.local().len();
     // A compactor takes the files of the first block for leftovers.
-    let (folder, is_done) = (setup.folder.path().join("blocks"), AtomicU64::new(0));
+    let folder = setup.folder.path().join("blocks");
+    let is_done = AtomicU64::new(0);
     setup.server.inject(move |method, path| {
         if method == "PUT" && path.contains("/meta.json") && is_done.swap(1, Ordering::SeqCst) == 0 {
             let block = blocks_in(&folder).pop().unwrap();
@@ -242,7 +244,8 @@ async fn compacted_blocks_are_uploaded_only_on_request_and_never_twice() {
         change(&mut meta);
         std::fs::write(folder.join("meta.json"), meta.to_json()).unwrap();
     };
-    let (first, second) = (local[0].ulid, local[1].ulid);
+    let first = local[0].ulid;
+    let second = local[1].ulid;
     change(first, &|meta| meta.compaction.level = 2);
     let shipped = setup.shipper(|_| {}).pass(&labels()).await.unwrap();
     assert_eq!(shipped.uploaded.len(), local.len() - 1);
@@ -250,7 +253,8 @@ async fn compacted_blocks_are_uploaded_only_on_request_and_never_twice() {
     assert_eq!(shipped.uploaded, [first]);
     // If Prometheus compacts blocks that are in the bucket, the result counts as uploaded, whatever its ID is. Newer blocks are still
     // uploaded.
-    let (last, youngest) = (local[local.len() - 2].ulid, local[local.len() - 1].ulid);
+    let last = local[local.len() - 2].ulid;
+    let youngest = local[local.len() - 1].ulid;
     crate::delete(&setup.bucket(), youngest).await;
     crate::delete(&setup.bucket(), last).await;
     std::fs::remove_file(setup.data.join("thanos.shipper.json")).unwrap();
@@ -347,7 +351,8 @@ async fn late_samples_are_uploaded_each_time_that_prometheus_merges_them() {
 #[tokio::test]
 async fn sources_that_the_bucket_has_in_other_blocks_are_not_uploaded_again() {
     let setup = setup().await;
-    let (local, mut shipper) = (setup.local(), setup.shipper(|_| {}));
+    let local = setup.local();
+    let mut shipper = setup.shipper(|_| {});
     shipper.pass(&labels()).await.unwrap();
     // Prometheus merges two uploaded blocks, and rewrites one after a deletion of series.
     merge(&setup, &local[0], local[1].ulid);
@@ -372,7 +377,8 @@ async fn sources_that_the_bucket_has_in_other_blocks_are_not_uploaded_again() {
 #[tokio::test]
 async fn blocks_that_do_not_reach_the_bucket_are_named() {
     let setup = setup().await;
-    let (mut local, mut shipper) = (setup.local(), setup.shipper(|_| {}));
+    let mut local = setup.local();
+    let mut shipper = setup.shipper(|_| {});
     // Only the first of these compacted blocks is older than the first upload.
     for at in [0, 3] {
         local[at].compaction.level = 2;

@@ -235,11 +235,13 @@ impl Clients {
     /// # Errors
     /// If the configuration is invalid.
     pub fn memcached(&self, yaml: Memcached, ttl: PromDuration, name: &'static str) -> anyhow::Result<Outer> {
-        let (mut yaml, watch) = (yaml.filled(), self.memcached.watch(name));
+        let mut yaml = yaml.filled();
+        let watch = self.memcached.watch(name);
         fill(&mut yaml.expiration, ttl);
         anyhow::ensure!(!yaml.addresses.is_empty(), "addresses is not set");
         let servers = yaml.addresses.iter().map(|address| server(address)).collect::<anyhow::Result<Vec<_>>>()?;
-        let (lookup, interval) = (self.lookup()?, yaml.dns_provider_update_interval.get());
+        let lookup = self.lookup()?;
+        let interval = yaml.dns_provider_update_interval.get();
         let discover = |targets: Vec<Target>| {
             let config = DiscoveryConfig::every(interval);
             let discovery = Discovery::new(Arc::clone(&lookup), config, Vitals::default(), self.memcached_dns.clone());
@@ -277,7 +279,8 @@ impl Clients {
     /// # Errors
     /// If the configuration is invalid.
     pub fn redis(&self, yaml: Redis, ttl: PromDuration, name: &'static str) -> anyhow::Result<Outer> {
-        let (mut yaml, watch) = (yaml.filled(), self.redis.watch(name));
+        let mut yaml = yaml.filled();
+        let watch = self.redis.watch(name);
         fill(&mut yaml.expiration, ttl);
         anyhow::ensure!(!yaml.addr.is_empty(), "addr is not set");
         let servers = yaml.addr.split(',').map(|addr| server(addr.trim())).collect::<Result<Vec<_>, _>>()?;
@@ -383,7 +386,8 @@ mod tests {
     fn zero_values_mean_the_defaults() {
         let text = "type: MEMCACHED\nconfig:\n  addresses: []\n  timeout: 0s\n  max_idle_connections: 0\n  max_async_concurrency: 0\n  max_async_buffer_size: 0\n  max_get_multi_concurrency: 0\n  max_item_size: 0\n  max_get_multi_batch_size: 0\n  dns_provider_update_interval: 0s\n  auto_discovery: false\n  set_async_circuit_breaker_config:\n    enabled: false\n    half_open_max_requests: 0\n    open_duration: 0s\n    min_requests: 0\n    consecutive_failures: 0\n    failure_percent: 0\nenabled_items: []\nttl: 0s\n";
         let memcached = yaml::from_str::<Body<Memcached>>(&text.replace("ttl", "config_ttl"), "x").unwrap();
-        let (read, default) = (memcached.config.unwrap().filled(), Memcached::default());
+        let read = memcached.config.unwrap().filled();
+        let default = Memcached::default();
         assert_eq!((read.timeout, read.max_idle_connections), (default.timeout, default.max_idle_connections));
         assert_eq!(read.max_async_concurrency, default.max_async_concurrency);
         assert_eq!(read.set_async_circuit_breaker_config.patience(), Breaker::default().patience());

@@ -48,7 +48,8 @@ impl Disk {
         std::fs::create_dir_all(folder)?;
         let lock = OpenOptions::new().create(true).truncate(false).write(true).open(folder.join("lock"))?;
         let records = Arc::new(Mutex::new(None));
-        let (shared, folder) = (Arc::downgrade(&records), folder.to_owned());
+        let shared = Arc::downgrade(&records);
+        let folder = folder.to_owned();
         std::thread::Builder::new().name("disk-cache".to_owned()).spawn(move || {
             if lock.try_lock().is_err() {
                 tracing::warn!(folder = %folder.display(), "another process uses the folder of the disk cache, waiting for it");
@@ -67,7 +68,9 @@ impl Disk {
 #[async_trait]
 impl Backend for Disk {
     async fn get(&self, names: &[String]) -> Vec<Option<Bytes>> {
-        let (records, names, start) = (Arc::clone(&self.records), names.to_vec(), Instant::now());
+        let records = Arc::clone(&self.records);
+        let names = names.to_vec();
+        let start = Instant::now();
         let count = names.len();
         let read = move || -> Vec<Option<Bytes>> {
             let find = |name: &String| {
@@ -83,7 +86,8 @@ impl Backend for Disk {
     }
 
     async fn set(&self, items: Vec<(String, Bytes)>) {
-        let (records, start) = (Arc::clone(&self.records), Instant::now());
+        let records = Arc::clone(&self.records);
+        let start = Instant::now();
         let write = move || match records.lock().as_mut() {
             Some(records) => items.iter().try_for_each(|(name, value)| records.append(name, value)),
             None => Ok(()),
@@ -124,7 +128,9 @@ struct RecordLocation {
 
 impl Records {
     fn open(folder: &Path, max_bytes: u64, lock: File) -> std::io::Result<Self> {
-        let (folder, files, places) = (folder.to_owned(), BTreeMap::new(), HashMap::new());
+        let folder = folder.to_owned();
+        let files = BTreeMap::new();
+        let places = HashMap::new();
         let mut this = Self { folder, max_bytes, files, current: None, places, _lock: lock };
         for entry in std::fs::read_dir(&this.folder)? {
             let path = entry?.path();
@@ -168,7 +174,8 @@ impl Records {
 
     fn append(&mut self, name: &str, value: &[u8]) -> std::io::Result<()> {
         let record = encode(name, value)?;
-        let (len, file_bytes) = (record.len() as u64, (self.max_bytes / FILES).min(MAX_FILE_BYTES));
+        let len = record.len() as u64;
+        let file_bytes = (self.max_bytes / FILES).min(MAX_FILE_BYTES);
         if len > self.max_bytes / 2 || len > MAX_FILE_BYTES {
             return Ok(());
         }

@@ -63,7 +63,8 @@ impl Memcached {
         let mut addresses = discovery.addresses();
         let settings = Arc::new(settings);
         let servers: Arc<ArcSwap<Vec<Arc<Server>>>> = Arc::default();
-        let (shared, of) = (Arc::downgrade(&servers), Arc::clone(&settings));
+        let shared = Arc::downgrade(&servers);
+        let of = Arc::clone(&settings);
         let follow = move |now: &Addresses| {
             let Some(servers) = shared.upgrade() else { return false };
             let known: BTreeMap<SocketAddr, Arc<Server>> =

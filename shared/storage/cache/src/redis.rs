@@ -143,7 +143,8 @@ impl Redis {
                 .into_connection_info()
                 .map(|info| Client::open(info.set_redis_settings(login))),
             Some(tls) => {
-                let (host, insecure) = (tls.server_name.clone(), tls.insecure);
+                let host = tls.server_name.clone();
+                let insecure = tls.insecure;
                 let address = ConnectionAddr::TcpTls { host, port, insecure, tls_params: None };
                 address
                     .into_connection_info()
@@ -163,7 +164,8 @@ impl Redis {
     async fn join(&self) -> std::io::Result<ClusterConnection> {
         let login = &self.settings.login;
         let nodes = self.settings.servers.iter().map(|server| {
-            let (host, port) = (server.host().to_owned(), server.port().unwrap_or_default());
+            let host = server.host().to_owned();
+            let port = server.port().unwrap_or_default();
             match &self.settings.tls {
                 None => ConnectionAddr::Tcp(host, port),
                 Some(tls) => ConnectionAddr::TcpTls { host, port, insecure: tls.insecure, tls_params: None },

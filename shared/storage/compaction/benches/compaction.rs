@@ -62,7 +62,8 @@ fn write(folder: &Path, series: usize, block: i64, replica: usize) -> BlockId {
             random ^= random << 17;
             random
         };
-        let (mut times, mut values) = (Vec::new(), Vec::new());
+        let mut times = Vec::new();
+        let mut values = Vec::new();
         // Both replicas scrape the same counter.
         let rate = (*number % 50) as f64;
         for i in block * SAMPLES..(block + 1) * SAMPLES {
@@ -102,7 +103,9 @@ fn cpu() -> [f64; 2] {
 
 /// Returns the CPU time in which one sample of the chunks is decoded, in ns.
 fn decoding(chunks: &[AggrChunk]) -> f64 {
-    let (mut samples, mut count, before) = (Samples::default(), 0, cpu());
+    let mut samples = Samples::default();
+    let mut count = 0;
+    let before = cpu();
     for chunk in chunks {
         let ChunkData::Raw(raw) = &chunk.data else { continue };
         samples.clear();
@@ -144,7 +147,9 @@ fn run(job: &str, folder: &Path, id: BlockId, inputs: &[Arc<BlockMeta>]) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let wall = Instant::now();
     let written = runtime.block_on(work);
-    let (wall, [user, kernel], peak) = (wall.elapsed().as_secs_f64(), cpu(), peak());
+    let wall = wall.elapsed().as_secs_f64();
+    let [user, kernel] = cpu();
+    let peak = peak();
     let cpu = user + kernel;
     let files = inputs.iter().flat_map(|meta| &meta.thanos.as_ref().unwrap().files);
     let bytes: u64 = files.map(|file| file.size_bytes).sum();
@@ -181,7 +186,8 @@ fn main() {
 
 /// Runs a job several times, prints its medians, and returns its last result.
 fn measure(job: &str, folder: &Path, inputs: &[BlockId], chunks: &[AggrChunk]) -> BlockId {
-    let (id, mut rounds) = (BlockId::generate(), Vec::new());
+    let id = BlockId::generate();
+    let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
         let _ = std::fs::remove_dir_all(folder.join(id.to_string()));
         let decoding = decoding(chunks);

@@ -52,7 +52,9 @@ fn series(
     resolution: i64,
 ) -> Result<(), CompactionError> {
     let joiner = Joiner::new(inputs, Overlap::Merge);
-    let (mut pieces, mut samples, mut twins) = (Vec::new(), Samples::default(), Twins::default());
+    let mut pieces = Vec::new();
+    let mut samples = Samples::default();
+    let mut twins = Twins::default();
     for input in inputs {
         while !input.is_done {
             pieces.clear();

@@ -58,7 +58,8 @@ pub(crate) struct Budget {
 impl Budget {
     /// Divides the memory limit for a number of inputs. Their size does not matter.
     pub(crate) fn new(inputs: usize, options: &Options) -> Result<Self, CompactionError> {
-        let (count, limit) = (inputs.max(1) as u64, options.memory);
+        let count = inputs.max(1) as u64;
+        let limit = options.memory;
         let needed = fixed(options) + SMALLEST_TABLES + 5 * count * SMALLEST_WINDOW / 2;
         let spare = limit.checked_sub(needed).ok_or(CompactionError::Memory { needed, limit })?;
         let tables = SMALLEST_TABLES + (spare / 2).min(limit / 4);

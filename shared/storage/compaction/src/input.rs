@@ -223,7 +223,8 @@ impl BlockReader {
         self.entry.chunks.sort_by_key(|meta| meta.reference);
         let deleted = self.tombstones.of(self.reference);
         for ChunkMeta { mint, maxt, reference } in self.entry.chunks.iter().copied() {
-            let (file, at) = (reference.segment().saturating_add(1), u64::from(reference.offset()));
+            let file = reference.segment().saturating_add(1);
+            let at = u64::from(reference.offset());
             if at < SEGMENT_HEAD_LEN as u64 {
                 return Err(self.chunks.files.corrupt(file, format!("no chunk can begin at byte {at}")));
             }

@@ -28,7 +28,8 @@ pub async fn merge(
     if let [first, rest @ ..] = &inputs[..]
         && let Some(other) = rest.iter().find(|input| resolution(input) != resolution(first))
     {
-        let (first, other) = (first.meta.ulid, other.meta.ulid);
+        let first = first.meta.ulid;
+        let other = other.meta.ulid;
         return Err(CompactionError::Invalid(format!("blocks {first} and {other} have different resolutions")));
     }
     let overlap = options.overlap;
@@ -37,7 +38,8 @@ pub async fn merge(
 
 fn series(inputs: &mut [BlockReader], output: &mut BlockWriter, overlap: Overlap) -> Result<(), CompactionError> {
     let joiner = Joiner::new(inputs, overlap);
-    let (mut labels, mut pieces) = (Vec::new(), Vec::new());
+    let mut labels = Vec::new();
+    let mut pieces = Vec::new();
     let mut queue = Queue::new(inputs);
     while queue.next(TimeRange::ALL, &mut labels, &mut pieces)? {
         if joiner.join(&mut pieces)? {

@@ -170,7 +170,8 @@ pub(crate) struct Unstarted {
 impl Unstarted {
     /// Returns the writer and the uploads of the index and the segments.
     pub(crate) fn new() -> (Self, [Upload; 2]) {
-        let ((index, index_upload), (segments, segments_upload)) = (Pipe::new(), Pipe::new());
+        let (index, index_upload) = Pipe::new();
+        let (segments, segments_upload) = Pipe::new();
         (Self { index, segments }, [index_upload, segments_upload])
     }
 
@@ -219,7 +220,8 @@ impl BlockWriter {
             self.sizes.chunk_max_size = self.sizes.chunk_max_size.max(piece.chunk.stored().len() as u64);
         }
         if self.index.postings_size() > self.spill.limit {
-            let (spill, index) = (&mut self.spill, &mut self.index);
+            let spill = &mut self.spill;
+            let index = &mut self.index;
             spill.write(|file| index.spill(file))?;
         }
         Ok(())

@@ -154,7 +154,8 @@ pub async fn examine(
     let inputs = vec![Input { meta: Arc::clone(&block), replica: 0 }];
     let work = move |Reading { mut inputs, symbols, .. }| {
         let filter = Filter::new(removal, &block, &symbols)?;
-        let (deletions, rules) = (&filter.removal.deletions, &filter.removal.retention);
+        let deletions = &filter.removal.deletions;
+        let rules = &filter.removal.retention;
         let kept = vec![0; (symbols.len() as usize).div_ceil(64)];
         let mut used = kept.clone();
         let mut found = Findings {
@@ -165,7 +166,8 @@ pub async fn examine(
         };
         for input in &mut inputs {
             while !input.is_done {
-                let (labels, mut deleted) = (filter.labels(input, &symbols)?, TimeSet::default());
+                let labels = filter.labels(input, &symbols)?;
+                let mut deleted = TimeSet::default();
                 for (at, range) in filter.deletions(&labels, input.resolution) {
                     found.deleted[at] |= input.chunk_ranges().any(|chunk| chunk.overlaps(range));
                     deleted.add(range);
@@ -218,7 +220,8 @@ pub async fn remove(
             })?;
         }
         let mut writer = writer.start(table, &folder, budget)?;
-        let (mut pieces, mut renumbered) = (Vec::new(), Vec::new());
+        let mut pieces = Vec::new();
+        let mut renumbered = Vec::new();
         for input in &mut inputs {
             while !input.is_done {
                 let labels = filter.labels(input, &symbols)?;

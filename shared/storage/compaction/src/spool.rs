@@ -127,7 +127,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_spool_returns_its_content_and_keeps_its_limit(parts in vec(vec(any::<u8>(), 0..9), 0..20), limit in 8..60usize) {
-            let (mut spool, all) = (Spool::new(&std::env::temp_dir(), limit), parts.concat());
+            let mut spool = Spool::new(&std::env::temp_dir(), limit);
+            let all = parts.concat();
             for part in &parts {
                 spool.add(part).unwrap();
                 prop_assert!(spool.tail.len() <= limit);

@@ -37,7 +37,8 @@ impl Files {
     }
 
     pub(crate) async fn read(&self, file: u32, range: Range<u64>) -> Result<Bytes, CompactionError> {
-        let (key, end) = (format!("{}/{}", self.block, Self::name(file)), range.end);
+        let key = format!("{}/{}", self.block, Self::name(file));
+        let end = range.end;
         let source = match self.bucket.get_range(&key, range).await {
             Ok(bytes) => {
                 self.progress.add(bytes.len() as u64);
@@ -113,7 +114,8 @@ impl FileReader {
                 }
             }
         });
-        let (window, aside) = (Window::default(), Window::default());
+        let window = Window::default();
+        let aside = Window::default();
         Self { files, windows, window, aside, runtime: Handle::current() }
     }
 

@@ -192,7 +192,8 @@ async fn symbols_that_exceed_the_memory_limit_are_merged() {
     let metas = [0..5_000, 3_000..8_000].map(|range| common::write(folder.path(), &range.map(one).collect()));
     let options =
         Options { memory: 14 << 20, part_size: 256 << 10, spill: folder.path().join("spill"), ..Options::default() };
-    let (id, inputs) = (BlockId::generate(), metas.iter().map(|meta| input(meta, 0)).collect());
+    let id = BlockId::generate();
+    let inputs = metas.iter().map(|meta| input(meta, 0)).collect();
     merge(&common::bucket(folder.path()), inputs, id, &options, Arc::default()).await.unwrap();
     let whole = common::write(folder.path(), &(0..8_000).map(one).collect());
     let index = |id: BlockId| std::fs::read(folder.path().join(format!("{id}/index"))).unwrap();
@@ -222,7 +223,8 @@ async fn every_damaged_byte_of_the_symbols_is_found() {
 async fn a_merge_that_is_dropped_leaves_no_index() {
     let folder = tempfile::tempdir().unwrap();
     let metas = two_blocks(folder.path(), 300);
-    let (bucket, id) = (common::bucket(folder.path()), BlockId::generate());
+    let bucket = common::bucket(folder.path());
+    let id = BlockId::generate();
     let options = Options { part_size: 4 << 10, ..Options::default() };
     let block = folder.path().join(id.to_string());
     let files = || -> Vec<String> {

@@ -15,7 +15,9 @@ async fn only_the_selected_samples_and_their_texts_are_removed() {
             .unwrap();
     let series =
         ["alice", "bobby"].map(|user| (Labels::from_pairs([("__name__", "m"), ("user", user)]), points.clone()));
-    let (block, bucket, options) = (write(dir.path(), &series.into()), bucket(dir.path()), Options::default());
+    let block = write(dir.path(), &series.into());
+    let bucket = bucket(dir.path());
+    let options = Options::default();
     for (matcher, range, left) in [
         (("user", "alice"), TimeRange::ALL, &[("bobby", 300)][..]),
         (("user", "alice"), TimeRange::new(100, 249), &[("alice", 150), ("bobby", 300)]),
@@ -23,12 +25,14 @@ async fn only_the_selected_samples_and_their_texts_are_removed() {
         (("cluster", "c"), TimeRange::ALL, &[]),
     ] {
         let deletions = vec![Deletion { matchers: vec![Matcher::equal(matcher.0, matcher.1)], range }];
-        let (id, removal) = (BlockId::generate(), Removal { deletions, ..Removal::default() });
+        let id = BlockId::generate();
+        let removal = Removal { deletions, ..Removal::default() };
         let found = examine(&bucket, Arc::clone(&block), removal.clone(), &options).await.unwrap();
         assert_eq!(found.is_any(), range.mint < 300);
         let written =
             remove(&bucket, Arc::clone(&block), id, (removal.clone(), found), &options, Arc::default()).await.unwrap();
-        let (result, all) = (describe_result(dir.path(), id, 0, &written), chunks(dir.path(), id));
+        let result = describe_result(dir.path(), id, 0, &written);
+        let all = chunks(dir.path(), id);
         assert_eq!(
             Vec::from_iter(all.iter().map(|(labels, chunks)| (labels.get("user").unwrap(), samples(chunks).len()))),
             left

@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn groups_that_do_not_fit_into_the_memory_have_the_same_totals() {
-    let (dir, range) = (tempfile::tempdir().unwrap(), TimeRange::new(0, 4_032 * WINDOW - 1));
+    let dir = tempfile::tempdir().unwrap();
+    let range = TimeRange::new(0, 4_032 * WINDOW - 1);
     let timestamps: Vec<i64> = (0..4_032).map(|window| window * WINDOW).collect();
     // The pods come first in the order of the labels, so that each run has a part of many groups.
     let series = |number: usize| {
@@ -23,10 +24,12 @@ async fn groups_that_do_not_fit_into_the_memory_have_the_same_totals() {
             AggrChunk::pack(&Samples { timestamps: timestamps.clone(), values, ..Samples::default() }).unwrap(),
         )
     };
-    let (block, bucket) = (write(dir.path(), &(0..120).map(series).collect()), bucket(dir.path()));
+    let block = write(dir.path(), &(0..120).map(series).collect());
+    let bucket = bucket(dir.path());
     let mut results: Vec<Series> = Vec::new();
     for memory in [256 << 20, 20 << 20] {
-        let (id, options) = (BlockId::generate(), Options { memory, part_size: 1 << 20, ..Options::default() });
+        let id = BlockId::generate();
+        let options = Options { memory, part_size: 1 << 20, ..Options::default() };
         let what = RollUp {
             source: bucket.clone(),
             range,

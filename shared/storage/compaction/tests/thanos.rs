@@ -31,13 +31,15 @@ async fn downsampled_blocks_are_those_of_thanos_byte_for_byte() {
         ("01M830A33WV9JNEYJHVZ6T194F", "01M830A3DBVBBX8VT2ZR7BK1YV", "01M830A3JFCSSTB6GMKW3EQ0Y5"),
     ] {
         for (from, to, resolution) in [(raw, five_minutes, 300_000), (five_minutes, hour, 3_600_000)] {
-            let (from, expected) = (copy(&recorded, folder.path(), from), copy(&recorded, folder.path(), to));
+            let from = copy(&recorded, folder.path(), from);
+            let expected = copy(&recorded, folder.path(), to);
             let id = BlockId::generate();
             let written = downsample(&bucket, Arc::clone(&from), id, resolution, &Options::default(), Arc::default())
                 .await
                 .unwrap();
             describe_result(folder.path(), id, resolution, &written);
-            let (ours, theirs) = (chunks(folder.path(), id), chunks(folder.path(), expected.ulid));
+            let ours = chunks(folder.path(), id);
+            let theirs = chunks(folder.path(), expected.ulid);
             assert!(ours.keys().eq(theirs.keys()));
             for ((labels, ours), theirs) in ours.iter().zip(theirs.values()) {
                 assert_eq!(ours.len(), theirs.len(), "{to} {labels}");
@@ -49,7 +51,8 @@ async fn downsampled_blocks_are_those_of_thanos_byte_for_byte() {
             let time = expected.thanos.as_ref().and_then(|thanos| thanos.upload_time.clone()).unwrap();
             let mut described = describe_downsampled(&from, id, resolution, &written, time);
             // Thanos ignores the last chunks of each series when it calculates the sizes.
-            let (ours, theirs) = (described.thanos.as_mut().unwrap(), expected.thanos.as_ref().unwrap());
+            let ours = described.thanos.as_mut().unwrap();
+            let theirs = expected.thanos.as_ref().unwrap();
             assert!(ours.index_stats.series_max_size >= theirs.index_stats.series_max_size);
             assert!(ours.index_stats.chunk_max_size >= theirs.index_stats.chunk_max_size);
             ours.index_stats = theirs.index_stats.clone();
@@ -81,7 +84,8 @@ async fn replicas_become_one_as_in_thanos() {
         let options = Options { overlap: Overlap::Penalty, ..Options::default() };
         let written = merge(&bucket, inputs, id, &options, Arc::default()).await.unwrap();
         let made = describe_result(folder.path(), id, 0, &written);
-        let (ours, theirs) = (chunks(folder.path(), id), chunks(folder.path(), expected.ulid));
+        let ours = chunks(folder.path(), id);
+        let theirs = chunks(folder.path(), expected.ulid);
         assert!(ours.keys().eq(theirs.keys()));
         for ((labels, ours), theirs) in ours.iter().zip(theirs.values()) {
             assert_eq!(samples(ours), samples(theirs), "{one} {labels}");

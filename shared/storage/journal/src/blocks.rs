@@ -111,7 +111,9 @@ impl BucketBlocks {
 
     async fn write_block(&self, cut: &Cut, external: &Labels, source: BlockId, slots: Vec<Bytes>) -> Result<u64> {
         let folder = tempfile::tempdir_in(&self.scratch).map_err(failed)?;
-        let (path, start_timestamps, hash) = (folder.path().to_owned(), self.start_timestamps, self.hash);
+        let path = folder.path().to_owned();
+        let start_timestamps = self.start_timestamps;
+        let hash = self.hash;
         let build = move || {
             Ok::<_, JournalError>((
                 write_files(&path, &slots, start_timestamps)?,
@@ -129,7 +131,8 @@ impl BucketBlocks {
         } else {
             summary.range
         };
-        let (now, component) = (self.bucket.now(), Source(self.component.to_owned()));
+        let now = self.bucket.now();
+        let component = Source(self.component.to_owned());
         let mut meta =
             BlockMeta::new(BlockId::generate_for(source, now), range, stats, external, component, Vec::new());
         if let Some(thanos) = &mut meta.thanos {
@@ -265,7 +268,9 @@ mod tests {
 
     #[tokio::test]
     async fn two_members_write_equal_blocks_for_each_stream() {
-        let (dir, head, mut points) = (tempfile::tempdir().unwrap(), Head::new(0), Vec::new());
+        let dir = tempfile::tempdir().unwrap();
+        let head = Head::new(0);
+        let mut points = Vec::new();
         point::put_sample(&mut points, 5, 0, 1.0);
         for (tenant, series) in [("a", 300), ("b", 2), ("only metadata", 0)] {
             let mut out = RecordWriter::new(&Labels::from_pairs([("tenant_id", tenant)]));
@@ -276,7 +281,8 @@ mod tests {
             }
             head.add(0, &out.finish(), Slots::ALL).unwrap();
         }
-        let (folder, scratch) = (dir.path().join("bucket"), dir.path().join("scratch"));
+        let folder = dir.path().join("bucket");
+        let scratch = dir.path().join("scratch");
         let bucket = BucketConfig::folder(&folder).create(BucketMetrics::register(&mut Default::default())).unwrap();
         for _ in 0..2 {
             let blocks = BucketBlocks::new(&bucket, scratch.clone(), "receive", JournalMetrics::default()).unwrap();

@@ -326,7 +326,9 @@ impl Catalog {
         let last = self.storage.list(CATALOG).await?.last().map_or(1, |(number, _)| *number);
         let mut reads =
             stream::iter((1..=last).rev()).map(|number| self.read_existing(number)).buffered(CONCURRENT_READS);
-        let (mut entries, mut first, mut needed) = (Vec::new(), last + 1, 1);
+        let mut entries = Vec::new();
+        let mut first = last + 1;
+        let mut needed = 1;
         while first > needed
             && let Some(entry) = reads.try_next().await?
         {

@@ -11,11 +11,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 impl Journal {
     /// Describes the difference between the clock of this member and that of the bucket or another member, if it is large.
     pub(crate) fn clock_problem(&self) -> Option<String> {
-        let (bucket, member) = (self.storage.ahead(), self.catalog.state().time.saturating_sub(self.now()).max(0));
+        let bucket = self.storage.ahead();
+        let member = self.catalog.state().time.saturating_sub(self.now()).max(0);
         let (ahead, other) = [(bucket, "the bucket"), (member, "the member that last wrote to the catalog")]
             .into_iter()
             .find(|(ahead, _)| ahead.unsigned_abs() >= MAX_DIFFERENCE)?;
-        let (minutes, side) = ((ahead.unsigned_abs() + 30_000) / 60_000, if ahead > 0 { "behind" } else { "ahead of" });
+        let minutes = (ahead.unsigned_abs() + 30_000) / 60_000;
+        let side = if ahead > 0 { "behind" } else { "ahead of" };
         Some(format!("the clock of {} is {minutes} min {side} that of {other}; synchronise the clocks", self.name))
     }
 

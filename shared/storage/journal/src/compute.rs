@@ -15,7 +15,8 @@ pub async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stati
 }
 
 async fn elsewhere<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let (turn, span) = (TURNS.acquire().await, tracing::Span::current());
+    let turn = TURNS.acquire().await;
+    let span = tracing::Span::current();
     farview_host::compute(move || {
         let _turn = turn;
         span.in_scope(work)

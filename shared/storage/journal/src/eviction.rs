@@ -103,7 +103,8 @@ impl Journal {
             // The samples of a later block would stay in memory for longer than answers mention this cut.
             let in_blocks = state.cuts.values().filter(|other| other.done.is_some_and(|other| other <= done));
             let in_blocks: BTreeSet<u64> = in_blocks.map(|other| other.number).collect();
-            let (head, explosions) = (Arc::clone(&self.head), Arc::clone(&cut.explosions));
+            let head = Arc::clone(&self.head);
+            let explosions = Arc::clone(&cut.explosions);
             compute(move || {
                 for stream in head.streams() {
                     let has = |(name, value): (&String, &String)| stream.external().get(name) == Some(value);

@@ -94,9 +94,10 @@ impl Peers for GrpcPeers {
     }
 
     async fn follow(&self, member: &str, log: u64, next: u64, slots: Slots, form: Form) -> Result<Recent> {
-        let (short, series) =
-            (!matches!(form, Form::Full), if let Form::Named(all) = form { all.concat() } else { Vec::new() });
-        let (journal, slots) = (self.journal(), slots.to_string());
+        let short = !matches!(form, Form::Full);
+        let series = if let Form::Named(all) = form { all.concat() } else { Vec::new() };
+        let journal = self.journal();
+        let slots = slots.to_string();
         let request = FollowRequest { journal, log, next, slots, short, series: series.into(), by_second: true };
         let FollowResponse { records, next, size, acknowledged, has_more } =
             answer(member, SHORT_TIMEOUT, self.client(member)?.follow(request)).await?;
@@ -111,7 +112,8 @@ impl Peers for GrpcPeers {
     }
 
     async fn known_series(&self, member: &str, external: &Labels, series: &[SeriesId]) -> Result<Vec<SeriesId>> {
-        let (stream, series) = (record::key(external).into(), series.concat().into());
+        let stream = record::key(external).into();
+        let series = series.concat().into();
         let request = KnownSeriesRequest { journal: self.journal(), stream, series };
         Ok(ids(&answer(member, KNOWN_TIMEOUT, self.client(member)?.known_series(request)).await?.series))
     }

@@ -93,7 +93,8 @@ impl Journal {
     /// # Errors
     /// [`JournalError`] if no owner of one of the slots answers.
     pub async fn known_series(&self, external: &Labels, mut series: Vec<(u8, SeriesId)>) -> Result<HashSet<SeriesId>> {
-        let (own, mut known) = (self.slots(), HashSet::new());
+        let own = self.slots();
+        let mut known = HashSet::new();
         let local = series.extract_if(.., |(slot, _)| own.contains(*slot)).map(|(_, id)| id).collect();
         known.extend(self.own_series(external, local).await);
         for (name, slots) in self.peers.members() {
@@ -133,7 +134,8 @@ impl Journal {
     /// Returns the data of a cut and slot, see [`Peers::export`](crate::Peers::export).
     pub(crate) async fn export(&self, number: u64, slot: u8, complete: bool) -> Result<Export> {
         // The positions are taken first, so that the records have at least the segments before them.
-        let (progress, state) = (self.progress(), self.catalog.state());
+        let progress = self.progress();
+        let state = self.catalog.state();
         let reader = &progress.reader;
         let is_whole =
             |cut: &Cut| reader.has_ended(cut) && reader.damaged(cut).iter().all(|one| cut.skipped.contains(one));
@@ -165,7 +167,8 @@ impl Journal {
         complete: bool,
         copies: usize,
     ) -> Result<Vec<Export>> {
-        let (mut exports, mut error) = (Vec::new(), None);
+        let mut exports = Vec::new();
+        let mut error = None;
         if self.slots().contains(slot) {
             match self.export(cut, slot, complete).await {
                 Ok(export) => exports.push(export),
@@ -210,7 +213,8 @@ impl Journal {
     }
 
     async fn follow(&self, reader: &Mutex<Reader>) {
-        let (mut logs, mut evicted) = (BTreeSet::new(), BTreeMap::new());
+        let mut logs = BTreeSet::new();
+        let mut evicted = BTreeMap::new();
         loop {
             let started = Instant::now();
             let mut reader = reader.lock().await;
@@ -227,7 +231,8 @@ impl Journal {
             if is_complete && logs.iter().any(|log| !reader.positions.contains_key(log)) {
                 // A cut has the number of its first log. Slots that are being loaded may have newer cuts than this round.
                 logs = reader.positions.keys().copied().collect();
-                let (head, logs) = (Arc::clone(&self.head), logs.clone());
+                let head = Arc::clone(&self.head);
+                let logs = logs.clone();
                 compute(move || head.retain(|cut, _| cut >= known || logs.contains(&cut))).await;
             }
             self.evict(reader.slots, &mut evicted).await;
@@ -243,7 +248,8 @@ impl Journal {
             progress.reader = reader.clone();
             change(progress);
         });
-        let (metrics, streams) = (&self.metrics, self.head.streams());
+        let metrics = &self.metrics;
+        let streams = self.head.streams();
         metrics.series.set(streams.iter().map(|stream| stream.usage().series as i64).sum());
         metrics.memory.set(streams.iter().map(|stream| stream.usage().bytes as i64).sum());
         metrics.damaged.set(reader.positions.values().map(|position| position.damaged.len() as i64).sum());
@@ -271,7 +277,8 @@ impl Journal {
         if slots.is_empty() {
             return;
         }
-        let (started, state) = (Instant::now(), self.catalog.state());
+        let started = Instant::now();
+        let state = self.catalog.state();
         let mut loader = Reader { slots, ..Reader::default() };
         for cut in self.served(&state) {
             match self.copy(cut, slots).await {

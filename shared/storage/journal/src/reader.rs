@@ -204,7 +204,8 @@ impl LogReader<'_> {
     }
 
     async fn follow(&self, form: Form) -> Result<Recent> {
-        let (writer, next) = (&self.cut.logs[&self.log], self.position.next);
+        let writer = &self.cut.logs[&self.log];
+        let next = self.position.next;
         match *writer == self.journal.name {
             true => self.journal.recent(self.log, next, self.slots, form, true).await,
             false => self.journal.peers.follow(writer, self.log, next, self.slots, form).await,
@@ -221,7 +222,8 @@ impl LogReader<'_> {
         let Recent { mut records, next, acknowledged, has_more } = self.follow(Form::Short).await?;
         if !records.is_empty() {
             // A write can end one series and begin another one. Queries would find neither if the known series were added first.
-            let (head, short) = (Arc::clone(&self.journal.head), records.clone());
+            let head = Arc::clone(&self.journal.head);
+            let short = records.clone();
             let unknown = compute(move || head.unknown(&short)).await?;
             if !unknown.is_empty() {
                 let named = self.follow(Form::Named(unknown)).await?.records;

@@ -126,8 +126,10 @@ mod tests {
 
     /// Returns a record of each kind.
     fn records() -> Vec<u8> {
-        let (mut out, mut points) = (RecordWriter::new(&Labels::from_pairs([("tenant_id", "a")])), Vec::new());
-        let (positive_spans, positive_buckets) = (vec![Span { offset: -1, length: 2 }], vec![1.0, 2.0]);
+        let mut out = RecordWriter::new(&Labels::from_pairs([("tenant_id", "a")]));
+        let mut points = Vec::new();
+        let positive_spans = vec![Span { offset: -1, length: 2 }];
+        let positive_buckets = vec![1.0, 2.0];
         let histogram =
             FloatHistogram { schema: 3, count: 3.0, sum: 2.5, positive_spans, positive_buckets, ..Default::default() };
         point::put_sample(&mut points, 1000, 500, 1.5);

@@ -95,7 +95,8 @@ async fn send(world: Arc<World>, time: i64) {
 }
 
 async fn send_in_series(world: Arc<World>, time: i64, series: String) {
-    let (mut out, mut points) = (RecordWriter::new(&Labels::from_pairs([("tenant_id", "a")])), Vec::new());
+    let mut out = RecordWriter::new(&Labels::from_pairs([("tenant_id", "a")]));
+    let mut points = Vec::new();
     point::put_sample(&mut points, time, 0, 1.0);
     out.series(&record::key(&Labels::from_pairs([("n", series)])), &points);
     let batch = Batch { records: out.finish(), samples: 1, range: TimeRange::new(time, time), parts: Vec::new() };

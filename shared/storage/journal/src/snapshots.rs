@@ -24,7 +24,8 @@ impl Journal {
         let min_segments = self.timing.snapshot.div_duration_f64(BUSY) as u64;
         loop {
             sleep(self.timing.upkeep).await;
-            let (state, progress) = (self.catalog.state(), self.progress());
+            let state = self.catalog.state();
+            let progress = self.progress();
             written.retain(|cut, _| state.cuts.contains_key(cut));
             for cut in self.served(&state) {
                 let period = elapsed(cut.opened, self.now()).div_duration_f64(self.timing.snapshot) as u64;
@@ -42,7 +43,8 @@ impl Journal {
 
     /// Replaces the snapshots of the slots for which this member ranks first.
     async fn write_snapshots(&self, cut: &Cut, period: u64) -> Result<()> {
-        let (folder, others) = (snapshot_folder(cut.number), self.peers.members());
+        let folder = snapshot_folder(cut.number);
+        let others = self.peers.members();
         let existing = self.storage.list(&folder).await?;
         let own = Slots::owned_by(&self.name, others.iter().map(|(name, _)| name.as_str()), 1);
         for slot in own.intersection(self.slots()).iter() {

@@ -142,7 +142,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let line = Line::to(folder.path(), Duration::from_millis(50), 100_000.0).unwrap();
         let bucket = Bucket::over("far", Arc::new(line), BucketMetrics::register(&mut Default::default()));
-        let (storage, segment) = (BucketStorage::new(&bucket, "a"), Bytes::from(vec![1; 8 << 20]));
+        let storage = BucketStorage::new(&bucket, "a");
+        let segment = Bytes::from(vec![1; 8 << 20]);
         assert!(storage.create("1", segment.clone()).await.unwrap());
         assert!(storage.get("1").await.unwrap() == Some(segment));
     }

@@ -177,7 +177,8 @@ impl Journal {
 
     /// Waits until the memory is current enough for a request with samples up to `maxt`, or until the lag causes a warning.
     async fn catch_up(&self, maxt: i64) {
-        let (arrived, mut progress) = (Instant::now(), self.progress.subscribe());
+        let arrived = Instant::now();
+        let mut progress = self.progress.subscribe();
         // After a suspension of the machine, both of its clocks may be behind, and the lag looks small. A request for much later samples
         // is the only sign of that. It needs a round that starts after its arrival.
         let is_confirmed = |progress: &Arc<Progress>| {
@@ -226,7 +227,8 @@ impl Journal {
         } else if let Some(failure) =
             self.refusal().filter(|failure| elapsed(range.maxt, failure.since) <= SENDER_DELAY)
         {
-            let (since, reason) = (rfc3339_seconds(failure.since), failure.reason);
+            let since = rfc3339_seconds(failure.since);
+            let reason = failure.reason;
             missing.push(notice::journal_behind(
                 Some(failure.since),
                 &format!("after {since} may be missing, because the bucket refuses writes: {reason}"),
@@ -234,7 +236,8 @@ impl Journal {
         }
         for cut in self.catalog.state().cuts.values().filter(|cut| cut.range().overlaps(range)) {
             if let Some((log, number)) = reader.damaged(cut).first() {
-                let (from, key) = (rfc3339_seconds(cut.window), key(&log_folder(*log), *number));
+                let from = rfc3339_seconds(cut.window);
+                let key = key(&log_folder(*log), *number);
                 missing.push(Notice::warning(format!(
                     "samples of the two hours from {from} are missing: the object {key} of the journal is damaged"
                 )));
@@ -492,7 +495,8 @@ impl Store for JournalStore {
         if !is_alone && scope.missing.is_empty() && self.journal.may_split_writes(&request, view, &scope.progress) {
             infos.push(Frame::Warning(notice::parts_of_writes()));
         }
-        let (journal, (mut answer, frames)) = (Arc::clone(&self.journal), AnswerWriter::new(&request, self.limits));
+        let journal = Arc::clone(&self.journal);
+        let (mut answer, frames) = AnswerWriter::new(&request, self.limits);
         let task = async move {
             if let Err(Stop::Failed(error)) = send(&journal, &request, (scope, infos), found, &mut answer).await {
                 answer.fail(error).await;

@@ -39,7 +39,8 @@ impl Journal {
         let mut failures = 0;
         loop {
             sleep(farview_model::backoff(self.timing.upkeep, failures, 32 * self.timing.upkeep)).await;
-            let (state, before) = (self.catalog.state(), failures);
+            let state = self.catalog.state();
+            let before = failures;
             let undone: Vec<&Cut> = state.cuts.values().filter(|cut| cut.done.is_none()).collect();
             let oldest = undone.iter().filter_map(|cut| cut.closed).min();
             self.metrics.cut_wait.set(oldest.map_or(0, |closed| elapsed(closed, self.now()).as_secs() as i64));
@@ -73,14 +74,17 @@ impl Journal {
 
     /// Returns whether this member should do the work for a cut. The longer the work is overdue, the more members try.
     fn has_turn(&self, cut: &Cut, overdue: Duration) -> bool {
-        let (others, ranks) = (self.peers.members(), 1 + overdue.div_duration_f64(self.timing.takeover) as usize);
+        let others = self.peers.members();
+        let ranks = 1 + overdue.div_duration_f64(self.timing.takeover) as usize;
         let own = Slots::owned_by(&self.name, others.iter().map(|(name, _)| name.as_str()), ranks);
         own.contains((cut.number % u64::from(Slots::COUNT)) as u8)
     }
 
     /// Closes a cut or writes its blocks, if that is due.
     async fn advance(&self, cut: &Cut) -> Result<()> {
-        let (reader, timing, now) = (&self.progress().reader, &self.timing, self.now());
+        let reader = &self.progress().reader;
+        let timing = &self.timing;
+        let now = self.now();
         let Some(closed) = cut.closed else {
             let end = cut.range().maxt;
             let is_quiet = |log: &u64| {
@@ -121,7 +125,8 @@ impl Journal {
 
     async fn write_blocks(&self, number: u64) -> Result<()> {
         let _only_one = self.cutting.lock().await;
-        let (mut others, mut slots) = (self.peers.members(), Vec::new());
+        let mut others = self.peers.members();
+        let mut slots = Vec::new();
         for slot in Slots::ALL.iter() {
             if self.catalog.state().undone(number).is_none() {
                 return Ok(());

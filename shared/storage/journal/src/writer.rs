@@ -86,7 +86,9 @@ impl Queue {
     fn start_segment(&mut self, sizing: &Sizing, now: Instant) -> (Batch, Vec<oneshot::Sender<()>>) {
         // With a backlog, the oldest requests would time out during their upload, and no request would ever succeed.
         self.waiting.make_contiguous().sort_by_key(|request| !sizing.has_time(now - request.arrived));
-        let (mut batch, mut senders, mut size) = (Batch::default(), Vec::new(), 0);
+        let mut batch = Batch::default();
+        let mut senders = Vec::new();
+        let mut size = 0;
         while size < sizing.full_bytes()
             && let Some(request) = self.waiting.pop_front()
         {
@@ -157,7 +159,8 @@ impl Journal {
     fn note_failure(&self, started: i64, reason: Option<String>) {
         let mut failure = self.inbox.failure.lock();
         let previous = failure.take().filter(|previous| self.is_recent(previous));
-        let (since, is_first) = (previous.as_ref().map_or(started, |previous| previous.since), previous.is_none());
+        let since = previous.as_ref().map_or(started, |previous| previous.since);
+        let is_first = previous.is_none();
         let reason = reason.or(previous.map(|previous| previous.reason)).unwrap_or_else(|| NO_ANSWER.to_owned());
         if is_first {
             tracing::warn!(error = reason, "cannot write to the journal, retrying");
@@ -174,12 +177,14 @@ impl Journal {
 
     pub(crate) async fn write_segments(&self) {
         let mut queues: BTreeMap<i64, Queue> = BTreeMap::new();
-        let (mut running, mut sizing) = (FuturesUnordered::new(), Sizing::new(self.timing.write_timeout));
+        let mut running = FuturesUnordered::new();
+        let mut sizing = Sizing::new(self.timing.write_timeout);
         loop {
             for (window, request) in self.inbox.requests.lock().drain(..) {
                 queues.entry(window).or_default().waiting.push_back(request);
             }
-            let (state, now) = (self.catalog.state(), Instant::now());
+            let state = self.catalog.state();
+            let now = Instant::now();
             for (&window, queue) in &mut queues {
                 let is_open = |log: &Log| state.open_cut(window).is_some_and(|cut| cut.logs.contains_key(&log.number));
                 let unusable =
@@ -187,8 +192,10 @@ impl Journal {
                 unusable.for_each(|log| self.tails.forget(log.number));
                 queue.waiting.retain(|request| !request.written.is_closed());
                 while queue.due(self.timing.interval, &sizing, now).is_some_and(|due| due <= now) {
-                    let (log, (batch, senders)) = (queue.idle.pop(), queue.start_segment(&sizing, now));
-                    let (bytes, write) = (batch.size(), self.write_segment(window, log, batch, senders));
+                    let log = queue.idle.pop();
+                    let (batch, senders) = queue.start_segment(&sizing, now);
+                    let bytes = batch.size();
+                    let write = self.write_segment(window, log, batch, senders);
                     running.push(async move { (window, bytes, now, write.await) });
                 }
             }

@@ -162,8 +162,8 @@ impl LocalBlock {
             .map_err(|error| format()(error.at_base(toc.symbols)))?;
         let postings = PostingsOffsets::decode(index.read(toc.postings_table_range(index.len))?, toc.postings_end())
             .map_err(|error| format()(error.at_base(toc.postings_table)))?;
-        let (segments, tombstones) =
-            (open_segments(&folder.join("chunks"), open)?, read_tombstones(&folder.join("tombstones"))?);
+        let segments = open_segments(&folder.join("chunks"), open)?;
+        let tombstones = read_tombstones(&folder.join("tombstones"))?;
         Ok(Self {
             folder: folder.to_owned(),
             meta,
@@ -231,7 +231,8 @@ impl LocalBlock {
         max_series: usize,
     ) -> Result<Vec<LocalSeries>, LocalBlockError> {
         let mut out = Vec::with_capacity(found.len().min(max_series));
-        let (mut entry, mut ahead) = (SeriesEntry::default(), ReadAhead::default());
+        let mut entry = SeriesEntry::default();
+        let mut ahead = ReadAhead::default();
         let mut reader = IndexLabels::new(&self.symbols, self.external_labels.labels(), 0);
         for &reference in found {
             self.read_series(reference, range, &mut entry, &mut ahead)?;
@@ -252,9 +253,12 @@ impl LocalBlock {
     /// # Errors
     /// [`LocalBlockError`] if a file cannot be read or is corrupt.
     pub fn batch(&self, found: &[SeriesRef], range: TimeRange) -> Result<Batch, LocalBlockError> {
-        let (mut entry, mut index, mut segments) = (SeriesEntry::default(), ReadAhead::default(), ReadAhead::default());
+        let mut entry = SeriesEntry::default();
+        let mut index = ReadAhead::default();
+        let mut segments = ReadAhead::default();
         let mut reader = IndexLabels::new(&self.symbols, self.external_labels.labels(), found.len());
-        let (mut counts, mut chunks) = (Vec::with_capacity(found.len()), Vec::new());
+        let mut counts = Vec::with_capacity(found.len());
+        let mut chunks = Vec::new();
         for &reference in found {
             let before = chunks.len();
             self.read_series(reference, range, &mut entry, &mut index)?;
@@ -279,7 +283,9 @@ impl LocalBlock {
         mut change: impl FnMut(AggrChunk) -> Result<Vec<AggrChunk>, ChunkError>,
     ) -> Result<BlockSummary, LocalBlockError> {
         let mut writer = LocalBlockWriter::create(into, self.symbols.iter())?;
-        let (mut entry, mut index, mut segments) = (SeriesEntry::default(), ReadAhead::default(), ReadAhead::default());
+        let mut entry = SeriesEntry::default();
+        let mut index = ReadAhead::default();
+        let mut segments = ReadAhead::default();
         let new_reader = || IndexLabels::new(&self.symbols, &Labels::empty(), 0);
         let mut reader = new_reader();
         for (reference, count) in self.matching(&[])?.into_iter().zip(1..) {

@@ -167,7 +167,8 @@ async fn promtool_and_prometheus_read_written_blocks() -> anyhow::Result<()> {
                 command.arg(ULID);
             }
             let output = command.output().await?;
-            let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+            let out = String::from_utf8_lossy(&output.stdout);
+            let err = String::from_utf8_lossy(&output.stderr);
             assert!(output.status.success(), "{version:?} {args:?}: {out}{err}");
             match args[1] {
                 // The older version does not print histograms.

@@ -158,7 +158,8 @@ impl Membership {
     pub async fn hand_over(self, drain: Duration) {
         self.shards.leave();
         let drain = if self.members.siblings().is_empty() { drain } else { drain.max(LEAVE_DELAY) };
-        let (mut end, mut is_logged) = (Instant::now() + drain, false);
+        let mut end = Instant::now() + drain;
+        let mut is_logged = false;
         loop {
             if self.shards.is_needed() {
                 if !std::mem::replace(&mut is_logged, true) {
@@ -243,7 +244,8 @@ pub async fn join(
     let name = shards.info().member;
     volume::record_losses(membership.inherited.clone(), &settings.folder.0, (&name, &state), &bucket, process);
     let peers = Arc::new(GrpcPeers { members: Arc::clone(&members), journal: Arc::clone(&id) });
-    let (head, blocks) = (Head::new(settings.max_exemplars), Arc::new(blocks));
+    let head = Head::new(settings.max_exemplars);
+    let blocks = Arc::new(blocks);
     let timing = settings.timing;
     let journal = Arc::new(Journal::new(JournalParts { name, catalog, peers, blocks, head, timing, metrics }));
     let watched = Arc::clone(&journal);

@@ -26,7 +26,8 @@ pub struct AwsSigner(AwsCredentialProvider);
 impl AwsSigner {
     /// Creates a signer with a fixed key.
     pub fn with_keys(AwsKeys { id, secret, token }: AwsKeys) -> Self {
-        let (secret_key, token) = (secret.expose().to_owned(), token.map(|token| token.expose().to_owned()));
+        let secret_key = secret.expose().to_owned();
+        let token = token.map(|token| token.expose().to_owned());
         Self(Arc::new(StaticCredentialProvider::new(AwsCredential { key_id: id, secret_key, token })))
     }
 

@@ -147,7 +147,9 @@ impl Bucket {
     }
 
     fn error(&self, operation: &'static str, key: &str, error: object_store::Error) -> BucketError {
-        let (bucket, key, reason) = (self.shared.name.clone(), key.to_owned(), causes(&error));
+        let bucket = self.shared.name.clone();
+        let key = key.to_owned();
+        let reason = causes(&error);
         // Error codes of S3 and Google, and of Azure. A missing bucket must not be reported as a missing object.
         if [NO_BUCKET, NO_CONTAINER].iter().any(|code| reason.contains(code)) {
             let reason = "there is no such bucket: create it, or correct its name in the configuration".to_owned();
@@ -202,7 +204,8 @@ impl Bucket {
                 let result = self.shared.store.get(&location).await.map_err(|error| self.error("get", key, error))?;
                 let size = result.meta.size;
                 if size > limit {
-                    let (bucket, key) = (self.shared.name.clone(), key.to_owned());
+                    let bucket = self.shared.name.clone();
+                    let key = key.to_owned();
                     return Err(BucketError::TooLarge { bucket, key, size, limit });
                 }
                 match self.body("get", key, result, size).await {
@@ -288,7 +291,8 @@ impl Bucket {
         if bytes.len() as u64 == wanted {
             return Ok(bytes);
         }
-        let (bucket, key) = (self.shared.name.clone(), key.to_owned());
+        let bucket = self.shared.name.clone();
+        let key = key.to_owned();
         Err(BucketError::Length { bucket, key, wanted, got: bytes.len() as u64 })
     }
 

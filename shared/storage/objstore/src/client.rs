@@ -175,7 +175,8 @@ mod tests {
 
     #[test]
     fn the_clock_of_the_bucket_is_used_if_the_local_one_is_wrong() {
-        let (clock, now) = (Clock::default(), jiff::Timestamp::now());
+        let clock = Clock::default();
+        let now = jiff::Timestamp::now();
         let far = |time: i64| (time - now.as_millisecond()).abs() < 10_000;
         assert!(far(clock.now()));
         let date = |time: jiff::Timestamp| time.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();

@@ -28,7 +28,8 @@ pub(crate) fn remove(objects: &mut Vec<Object>, folder: &str) -> bool {
     };
     let is_folder =
         |object: &Object| object.size == 0 && (object.key == folder.trim_end_matches('/') || has_content(&object.key));
-    let (before, mut are_folders) = (objects.len(), objects.iter().map(is_folder).collect::<Vec<_>>().into_iter());
+    let before = objects.len();
+    let mut are_folders = objects.iter().map(is_folder).collect::<Vec<_>>().into_iter();
     objects.retain(|_| are_folders.next() == Some(false));
     objects.len() < before
 }

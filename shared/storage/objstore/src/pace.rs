@@ -101,10 +101,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrency_adapts_to_the_capacity_of_the_server() {
-        let (pace, busy, requests) = (Pace::new(), Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+        let pace = Pace::new();
+        let busy = Arc::new(AtomicUsize::new(0));
+        let requests = Arc::new(AtomicUsize::new(0));
         let mut readers = JoinSet::new();
         for _ in 0..READERS {
-            let (pace, busy, requests) = (Arc::clone(&pace), Arc::clone(&busy), Arc::clone(&requests));
+            let pace = Arc::clone(&pace);
+            let busy = Arc::clone(&busy);
+            let requests = Arc::clone(&requests);
             readers.spawn(async move {
                 let mut done = 0;
                 while done < READS {
@@ -124,7 +128,8 @@ mod tests {
         }
         let begun = Instant::now();
         readers.join_all().await;
-        let (requests, waves) = (requests.load(Ordering::Relaxed), begun.elapsed().as_millis() as usize / 10);
+        let requests = requests.load(Ordering::Relaxed);
+        let waves = begun.elapsed().as_millis() as usize / 10;
         assert!(requests < READERS * READS * 5 / 4, "{requests}");
         assert!(waves < READERS * READS / CAPACITY * 2, "{waves}");
     }

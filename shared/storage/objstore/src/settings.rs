@@ -90,8 +90,8 @@ impl Settings {
         if matches!(response.status(), StatusCode::NOT_FOUND | StatusCode::NOT_IMPLEMENTED) {
             return Some(T::default());
         }
-        let (mut body, mut text) =
-            (Some(response).filter(|one| one.status().is_success())?.into_body().bytes_stream(), Vec::new());
+        let mut body = Some(response).filter(|one| one.status().is_success())?.into_body().bytes_stream();
+        let mut text = Vec::new();
         while let Some(piece) = body.next().await {
             text.extend_from_slice(&piece.ok().filter(|piece| text.len() + piece.len() <= MAX_RESPONSE_LEN)?);
         }

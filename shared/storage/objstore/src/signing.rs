@@ -225,7 +225,8 @@ fn regional_url(uri: &Uri, region: &str) -> Option<Uri> {
 
 /// Returns the SHA-256 of a body, and its MD5 if `with_md5` is set.
 fn hashes(mut body: HttpRequestBody, with_md5: bool) -> ([u8; 32], Option<[u8; 16]>) {
-    let (mut sha256, mut md5) = (Sha256::new(), Md5::new());
+    let mut sha256 = Sha256::new();
+    let mut md5 = Md5::new();
     // The whole body is in memory, so that polling it never has to wait.
     let mut context = Context::from_waker(Waker::noop());
     while let std::task::Poll::Ready(Some(Ok(frame))) = Pin::new(&mut body).poll_frame(&mut context) {

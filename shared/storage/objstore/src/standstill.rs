@@ -93,7 +93,8 @@ impl<'a> Progress<'a> {
 
     /// Waits for `response` while the upload moves. Data in the buffers of the kernel and of proxies move unseen, so they get extra time.
     async fn watch<T>(&self, timeout: Duration, response: impl Future<Output = T>) -> Result<T, Stalled> {
-        let (mut response, mut sharing) = (pin!(response), 1);
+        let mut response = pin!(response);
+        let mut sharing = 1;
         loop {
             if let Ok(response) = tokio::time::timeout(timeout / 4, &mut response).await {
                 return Ok(response);
@@ -275,7 +276,8 @@ mod tests {
 
     /// Uploads 64 MiB through a buffer of 4 MiB. The line has `rate` bytes per second, and stands still after `until` bytes.
     async fn send(uploads: &AtomicU32, rate: u32, until: usize) -> Result<(), Stalled> {
-        let (progress, left) = (Progress::start(uploads), 64 << 20);
+        let progress = Progress::start(uploads);
+        let left = 64 << 20;
         let sent = Arc::clone(&progress.sent);
         let mut body = Upload { body: vec![0; left].into(), current: Bytes::new(), left, sent };
         let pass = |bytes: usize| tokio::time::sleep(Duration::from_secs(bytes as u64) / rate);

@@ -92,7 +92,9 @@ impl MultipartUpload for NamedUpload {
             parts.push(None);
             parts.len() - 1
         };
-        let (store, location, id) = (Arc::clone(&self.store), self.location.clone(), self.id.clone());
+        let store = Arc::clone(&self.store);
+        let location = self.location.clone();
+        let id = self.id.clone();
         let parts = Arc::clone(&self.parts);
         Box::pin(async move {
             let part = crate::repeat::if_long(|| store.put_part(&location, &id, number, data.clone())).await?;

@@ -235,7 +235,8 @@ async fn azure_keeps_the_contract() {
 #[tokio::test]
 async fn denied_access_names_the_bucket_and_possible_causes() {
     let folder = tempfile::tempdir().unwrap();
-    let (s3, google) = (s3s(folder.path(), false).await, s3s(folder.path(), true).await);
+    let s3 = s3s(folder.path(), false).await;
+    let google = s3s(folder.path(), true).await;
     // The test server for Google accepts all credentials.
     google.inject(|_, _| Some(Fault::Refuse(403, None)));
     let azure = Cloud::azurite(None).await.unwrap();
@@ -299,7 +300,8 @@ async fn certificates_are_checked_against_the_authority_that_is_configured() {
         .build()
         .unwrap();
     let (s3, azure) = tokio::join!(Cloud::moto(Some(&identity)), Cloud::azurite(Some(&identity)));
-    let (s3, azure) = (s3.unwrap(), azure.unwrap());
+    let s3 = s3.unwrap();
+    let azure = azure.unwrap();
     for yaml in [
         moto(&format!("https://localhost:{}", s3.address().port()), &trusting).await,
         azurite(&format!("https://localhost:{}", azure.address().port()), &trusting).await,
@@ -320,8 +322,10 @@ const OWNER: &str = "AWS4-HMAC-SHA256 Credential=a/20260101/us-east-1/s3/aws4_re
 /// The server must report the encryption that was requested for the object.
 #[tokio::test]
 async fn objects_are_encrypted_as_configured() {
-    let (folder, server) = (tempfile::tempdir().unwrap(), Cloud::moto(None).await.unwrap());
-    let (address, client) = (format!("http://{}", server.address()), reqwest::Client::new());
+    let folder = tempfile::tempdir().unwrap();
+    let server = Cloud::moto(None).await.unwrap();
+    let address = format!("http://{}", server.address());
+    let client = reqwest::Client::new();
     let yaml = moto(&address, &client).await;
     let key = folder.path().join("key");
     std::fs::write(&key, [7; 32]).unwrap();
@@ -386,7 +390,8 @@ async fn over_a_slow_line(yaml: String, server: String) {
 #[tokio::test]
 async fn requests_end_when_the_line_stands_still_and_not_when_it_is_slow() {
     let folder = tempfile::tempdir().unwrap();
-    let (s3, google) = (s3s(&folder.path().join("s3"), false).await, s3s(&folder.path().join("google"), true).await);
+    let s3 = s3s(&folder.path().join("s3"), false).await;
+    let google = s3s(&folder.path().join("google"), true).await;
     let azure = Cloud::azurite(None).await.unwrap();
     let of_azure = azurite(&format!("http://{}", azure.address()), &reqwest::Client::new()).await;
     let all =

@@ -33,12 +33,15 @@ async fn server(
     answer: impl Fn(&str) -> (u16, String) + Send + Sync + 'static,
 ) -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, seen) = (listener.local_addr().unwrap(), Arc::new(Mutex::new(Vec::new())));
-    let (answer, kept) = (Arc::new(answer), Arc::clone(&seen));
+    let address = listener.local_addr().unwrap();
+    let seen = Arc::new(Mutex::new(Vec::new()));
+    let answer = Arc::new(answer);
+    let kept = Arc::clone(&seen);
     tokio::spawn(async move {
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
-            let (answer, kept) = (Arc::clone(&answer), Arc::clone(&kept));
+            let answer = Arc::clone(&answer);
+            let kept = Arc::clone(&kept);
             tokio::spawn(async move {
                 while let Some(request) = request(&mut stream).await {
                     let (status, body) = answer(&request);
@@ -234,7 +237,8 @@ async fn only_the_bucket_sets_the_clock() {
         _ => (200, EMPTY.to_owned()),
     })
     .await;
-    let (bucket, year_2000) = (with_tokens_from(address, address, ""), 946_684_800_000);
+    let bucket = with_tokens_from(address, address, "");
+    let year_2000 = 946_684_800_000;
     bucket.list("").await.unwrap();
     assert!(bucket.now() > year_2000);
     bucket.list("dated").await.unwrap();

@@ -59,12 +59,13 @@ impl CacheServer {
         const SLOTS: u16 = 16_384;
         let mut all: Vec<Self> = Vec::new();
         for number in 0..servers {
-            let (file, bus) = (folder.join(number.to_string()).display().to_string(), ports::free()?.port());
+            let file = folder.join(number.to_string()).display().to_string();
+            let bus = ports::free()?.port();
             let server =
                 ["--cluster-enabled", "yes", "--cluster-config-file", &file, "--cluster-port", &bus.to_string()];
             let server = Self::redis(&server).await?;
-            let (first, end) =
-                (SLOTS / servers * number, if number + 1 == servers { SLOTS } else { SLOTS / servers * (number + 1) });
+            let first = SLOTS / servers * number;
+            let end = if number + 1 == servers { SLOTS } else { SLOTS / servers * (number + 1) };
             server.send_command(&format!("CLUSTER ADDSLOTSRANGE {first} {}", end - 1)).await?;
             if let Some(other) = all.first() {
                 other.send_command(&format!("CLUSTER MEET 127.0.0.1 {} {bus}", server.address.port())).await?;

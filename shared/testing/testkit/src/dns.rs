@@ -169,7 +169,8 @@ impl DnsServer {
 
     /// Replaces the A and AAAA records of a name.
     pub fn set_addresses(&self, name: &str, addresses: impl IntoIterator<Item = IpAddr>) {
-        let (mut v4, mut v6) = (Vec::new(), Vec::new());
+        let mut v4 = Vec::new();
+        let mut v6 = Vec::new();
         for address in addresses {
             match address {
                 IpAddr::V4(a) => v4.push(a),
@@ -322,7 +323,8 @@ impl RequestHandler for Handler {
                 return unanswered;
             }
             Some(Fault::Spoofed) if !tcp => {
-                let (id, asked) = (request.metadata.id, canonical(&name.to_ascii()));
+                let id = request.metadata.id;
+                let asked = canonical(&name.to_ascii());
                 let guesses = (1..200).map(|n| forged(id.wrapping_add(n), &asked));
                 for bytes in guesses.chain([forged(id, "other.test"), forged(id, &format!("x.{asked}"))]) {
                     let _ = self.raw.send_to(&bytes, request.src()).await;

@@ -39,8 +39,8 @@ pub fn corrected<K: Ord, T: Ord + Clone>(
     let only_raw = &times(raw) - &times(&recorded);
     for (labels, steps) in &mut recorded {
         let (Some(raw), Some(found)) = (raw.get(labels), found.get(labels)) else { continue };
-        let (raw, mut all): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            (raw.iter().cloned().collect(), steps.drain(..).collect());
+        let raw: BTreeMap<_, _> = raw.iter().cloned().collect();
+        let mut all: BTreeMap<_, _> = steps.drain(..).collect();
         for (t, value) in found {
             let Some(truth) = raw.get(t).or(only_raw.get(t).map(|_| value)) else { continue };
             let error = (value - truth).abs();

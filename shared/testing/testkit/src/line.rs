@@ -122,11 +122,14 @@ impl fmt::Display for Line {
 #[async_trait]
 impl ObjectStore for Line {
     async fn get_opts(&self, location: &Key, options: GetOptions) -> Result<GetResult> {
-        let (asked, turn) = (Instant::now(), self.ask());
+        let asked = Instant::now();
+        let turn = self.ask();
         tokio::time::sleep(self.latency).await;
         let found = self.folder.get_opts(location, options).await?;
-        let (meta, range, attributes, extensions) =
-            (found.meta.clone(), found.range.clone(), found.attributes.clone(), found.extensions.clone());
+        let meta = found.meta.clone();
+        let range = found.range.clone();
+        let attributes = found.attributes.clone();
+        let extensions = found.extensions.clone();
         let bytes = found.bytes().await?;
         turn.wait().await;
         let end = self.schedule(asked, bytes.len());

@@ -326,7 +326,8 @@ impl Prometheus {
     pub async fn restart(&mut self) -> anyhow::Result<()> {
         self.kill().await?;
         self.spawn()?;
-        let (start, log) = (Instant::now(), self.dir.path().join("log"));
+        let start = Instant::now();
+        let log = self.dir.path().join("log");
         while start.elapsed() < TIMEOUT {
             if self.get("/-/ready").await.is_ok() {
                 return Ok(());
@@ -379,7 +380,8 @@ impl Prometheus {
     async fn get(&self, path: &str) -> anyhow::Result<String> {
         let client = reqwest::Client::builder().timeout(Duration::from_secs(30)).build()?;
         let response = client.get(format!("{}{path}", self.url())).send().await?;
-        let (status, text) = (response.status(), response.text().await?);
+        let status = response.status();
+        let text = response.text().await?;
         ensure!(status.is_success(), "{path} returned {status}: {text}");
         Ok(text)
     }
@@ -397,7 +399,8 @@ impl Prometheus {
         if let Some(time) = time {
             url.query_pairs_mut().append_pair("time", &time.to_string());
         }
-        let (path, query) = (url.path().trim_start_matches(self.prefix()), url.query().unwrap_or_default());
+        let path = url.path().trim_start_matches(self.prefix());
+        let query = url.query().unwrap_or_default();
         Ok(self.api(&format!("{path}?{query}")).await?["result"].take())
     }
 
@@ -418,7 +421,8 @@ impl Prometheus {
 fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::create_dir(to)?;
     for entry in std::fs::read_dir(from)? {
-        let (from, to) = (entry.as_ref().map(std::fs::DirEntry::path), entry.as_ref().map(|e| to.join(e.file_name())));
+        let from = entry.as_ref().map(std::fs::DirEntry::path);
+        let to = entry.as_ref().map(|e| to.join(e.file_name()));
         let (Ok(from), Ok(to)) = (from, to) else { continue };
         if from.is_dir() { copy(&from, &to)? } else { _ = std::fs::copy(&from, &to)? }
     }

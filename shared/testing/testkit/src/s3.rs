@@ -177,7 +177,8 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>, stop: CancellationTok
             accepted = listener.accept() => accepted,
         };
         let Ok((socket, _)) = accepted else { continue };
-        let (shared, stop) = (Arc::clone(&shared), stop.clone());
+        let shared = Arc::clone(&shared);
+        let stop = stop.clone();
         tokio::spawn(async move {
             let builder = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
             let service = service_fn(move |request| answer(Arc::clone(&shared), request));

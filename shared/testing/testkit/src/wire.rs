@@ -32,7 +32,8 @@ impl Wire {
             while let Ok((mut near, _)) = listener.accept().await {
                 let (wire, Ok(mut far)) = (Arc::clone(&wire), TcpStream::connect(&server).await) else { continue };
                 tokio::spawn(async move {
-                    let (near, far) = (near.split(), far.split());
+                    let near = near.split();
+                    let far = far.split();
                     tokio::try_join!(wire.pass(near.0, far.1), wire.pass(far.0, near.1))
                 });
             }

@@ -10,7 +10,8 @@ async fn scraped_samples_are_correct_and_survive_a_kill() {
             Prometheus::builder().version(version).external_label("cluster", "a").job("linear", [target.addr()]);
         let mut prometheus = started.start().await.unwrap();
         prometheus.wait_for("farview_linear", 3).await.unwrap();
-        let (pid, addr) = (prometheus.pid(), prometheus.addr());
+        let pid = prometheus.pid();
+        let addr = prometheus.addr();
         prometheus.restart().await.unwrap();
         assert_ne!(prometheus.pid(), pid);
         assert_eq!(prometheus.addr(), addr);

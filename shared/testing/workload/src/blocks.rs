@@ -71,7 +71,8 @@ pub fn write_packed(
     packed.sort_by(|a, b| a.0.cmp(&b.0));
     let mut texts = BTreeSet::new();
     texts.extend(packed.iter().flat_map(|(labels, _)| labels.iter()).flat_map(<[&str; 2]>::from));
-    let (id, symbols) = (BlockId::generate_at(range.maxt), texts.into_iter().map(str::to_owned).collect());
+    let id = BlockId::generate_at(range.maxt);
+    let symbols = texts.into_iter().map(str::to_owned).collect();
     write(&folder.join(id.to_string()), id, labels, range, symbols, packed)
 }
 
@@ -99,7 +100,8 @@ pub fn write(
         num_chunks: summary.chunks,
         ..Stats::default()
     };
-    let (source, files) = (Source(Source::BUCKET_UPLOAD.to_owned()), describe(folder, false)?);
+    let source = Source(Source::BUCKET_UPLOAD.to_owned());
+    let files = describe(folder, false)?;
     let meta = BlockMeta::new(id, range, stats, &Labels::from_pairs(labels.iter().copied()), source, files);
     std::fs::write(folder.join("meta.json"), meta.to_json())?;
     Ok(meta)

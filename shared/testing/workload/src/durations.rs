@@ -46,7 +46,9 @@ fn divide(requests: f64, random: Random, shares: impl Iterator<Item = f64>) -> i
 
 /// Returns the cumulative buckets of the classic histogram, and the sum of the durations.
 pub(crate) fn classic(requests: f64, random: Random) -> ([f64; CLASSIC.len()], f64) {
-    let (mut buckets, mut count, mut sum) = ([0.0; CLASSIC.len()], 0.0, 0.0);
+    let mut buckets = [0.0; CLASSIC.len()];
+    let mut count = 0.0;
+    let mut sum = 0.0;
     for (bucket, taken) in divide(requests, random, CLASSIC.iter().map(|(_, share)| *share)).enumerate() {
         count += taken;
         buckets[bucket] = count;
@@ -83,7 +85,8 @@ mod tests {
         let own =
             |cumulative: [f64; 20]| (0..20).map(move |i| cumulative[i] - if i == 0 { 0.0 } else { cumulative[i - 1] });
         for requests in (1..3_000).map(f64::from) {
-            let (before, after) = (classic(requests - 1.0, Random(7)), classic(requests, Random(7)));
+            let before = classic(requests - 1.0, Random(7));
+            let after = classic(requests, Random(7));
             assert_eq!(after.0[19], requests);
             assert!(own(before.0).zip(own(after.0)).all(|(before, after)| before <= after) && before.1 < after.1);
             assert_eq!(native(requests, Random(7)).positive_buckets.iter().sum::<f64>(), requests);

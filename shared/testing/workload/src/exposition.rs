@@ -76,8 +76,8 @@ pub fn encode(pod: &Pod, t: i64) -> Vec<u8> {
     let series = pod.series();
     let mut families: BTreeMap<&str, MetricFamily> = BTreeMap::new();
     pod.values(t, |index, value| {
-        let (name, labels) =
-            (series[index].metric_name(), series[index].iter().filter(|(name, _)| *name != METRIC_NAME));
+        let name = series[index].metric_name();
+        let labels = series[index].iter().filter(|(name, _)| *name != METRIC_NAME);
         let labels = labels.map(|(name, value)| Label { name: name.to_owned(), value: value.to_owned() }).collect();
         let empty = Metric { labels, ..Metric::default() };
         let (kind, metric) = match value {

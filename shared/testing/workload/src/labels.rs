@@ -7,7 +7,8 @@ use farview_model::Labels;
 pub(crate) fn of_requests(caller: usize, workload: usize, code: &str) -> Labels {
     let mut pairs = Vec::new();
     for (side, workload) in [("source", caller), ("destination", workload)] {
-        let (name, namespace) = (Mesh::name(workload), Mesh::namespace(workload));
+        let name = Mesh::name(workload);
+        let namespace = Mesh::namespace(workload);
         let own = [
             ("principal", format!("spiffe://cluster.local/ns/{namespace}/sa/{name}")),
             ("workload", name.clone()),
@@ -20,7 +21,8 @@ pub(crate) fn of_requests(caller: usize, workload: usize, code: &str) -> Labels 
         ];
         pairs.extend(own.map(|(label, value)| (format!("{side}_{label}"), value)));
     }
-    let (name, namespace) = (Mesh::name(workload), Mesh::namespace(workload));
+    let name = Mesh::name(workload);
+    let namespace = Mesh::namespace(workload);
     let common = [
         ("destination_service", &format!("{name}.{namespace}.svc.cluster.local")[..]),
         ("destination_service_name", &name),

@@ -94,20 +94,23 @@ impl Mesh {
     /// scrape has seen, because the pod ended first.
     pub fn requests(&self, workload: usize, from: i64, until: i64) -> Requests {
         let between = |pod: Pod| {
-            let (before, after) = (pod.requests(from), pod.requests(until));
+            let before = pod.requests(from);
+            let after = pod.requests(until);
             Requests { good: after.good - before.good, failed: after.failed - before.failed }
         };
         self.pods_of(workload, TimeRange::new(from, until)).map(between).sum()
     }
 
     fn pods_of(&self, workload: usize, range: TimeRange) -> impl Iterator<Item = Pod> {
-        let (random, every) = (Random(self.seed).at(workload as i64), self.release_interval);
+        let random = Random(self.seed).at(workload as i64);
+        let every = self.release_interval;
         let start = move |release: i64| {
             let delay = random.unit() + 0.75 * random.of(Use::Release).at(release).unit();
             release * every + (delay * every as f64) as i64
         };
         // A rollout replaces one pod each minute, and ends before the next one begins.
-        let (mesh, pause) = (*self, MINUTE.min(every / 4 / self.pods.max(1) as i64));
+        let mesh = *self;
+        let pause = MINUTE.min(every / 4 / self.pods.max(1) as i64);
         let releases = range.mint.div_euclid(every) - 3..=range.maxt.div_euclid(every);
         releases.flat_map(move |release| {
             (0..mesh.pods as i64).filter_map(move |number| {

@@ -36,7 +36,8 @@ pub enum Value {
 impl Pod {
     pub(crate) fn new(mesh: Mesh, workload: usize, life: TimeRange, release: Random, number: i64) -> Self {
         let random = release.at(number);
-        let (hash, own) = (release.of(Use::Name).0 >> 28, random.of(Use::Name).0);
+        let hash = release.of(Use::Name).0 >> 28;
+        let own = random.of(Use::Name).0;
         let name = format!("{}-{hash:09x}-{:04x}{number:x}", Mesh::name(workload), own >> 48);
         let instance = format!("10.{}.{}.{}:15090", own % 16, (own >> 8) % 256, (own >> 16) % 256);
         Self { workload, name, instance, life, mesh, random }
@@ -44,7 +45,8 @@ impl Pod {
 
     /// Returns the labels that the scrape configuration of the shipped manifests adds to all series of the pod.
     pub fn target_labels(&self) -> Labels {
-        let (app, namespace) = (Mesh::name(self.workload), Mesh::namespace(self.workload));
+        let app = Mesh::name(self.workload);
+        let namespace = Mesh::namespace(self.workload);
         let own = [("app", &app), ("namespace", &namespace), ("pod", &self.name), ("instance", &self.instance)];
         Labels::from_pairs(own.map(|(name, value)| (name, value.as_str())).into_iter().chain([("job", "envoy-stats")]))
     }
@@ -71,7 +73,8 @@ impl Pod {
     /// Calls `each` with the index and the value of each series that the pod exposes at time `t`, in ms.
     pub fn values(&self, t: i64, mut each: impl FnMut(usize, Value)) {
         let t = t.clamp(self.life.mint, self.life.maxt);
-        let (rate, volume) = (traffic::rate(self.workload), traffic::volume(self.life.mint, t));
+        let rate = traffic::rate(self.workload);
+        let volume = traffic::volume(self.life.mint, t);
         let cpu = (0.02 + rate / 200.0) * self.vary(volume, self.random.of(Use::Cpu), t);
         each(0, Value::Float((cpu * 1e6).round() / 1e6));
         let pages =
@@ -79,7 +82,8 @@ impl Pod {
         each(1, Value::Float(pages.round() * 4_096.0));
         let width = 1 + usize::from(self.mesh.classic) * (durations::CLASSIC.len() + 2) + usize::from(self.mesh.native);
         for edge in 0..self.edges() {
-            let (requests, first) = (self.count(edge, volume, t), 2 + edge * width);
+            let requests = self.count(edge, volume, t);
+            let first = 2 + edge * width;
             if requests == 0.0 {
                 continue;
             }

@@ -38,7 +38,8 @@ impl Random {
 
     /// Returns a number from 0 to 1 that changes by at most 1 within `period`. Both times are in ms.
     pub(crate) fn noise(self, t: i64, period: i64) -> f64 {
-        let (index, part) = (t.div_euclid(period), t.rem_euclid(period) as f64 / period as f64);
+        let index = t.div_euclid(period);
+        let part = t.rem_euclid(period) as f64 / period as f64;
         self.at(index).unit() * (1.0 - part) + self.at(index + 1).unit() * part
     }
 }

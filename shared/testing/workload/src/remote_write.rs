@@ -46,10 +46,12 @@ impl Mesh {
         replica: usize,
         range: TimeRange,
     ) -> impl Iterator<Item = Request> + use<> {
-        let (mesh, external) = (*self, Labels::from_pairs(labels.iter().copied()));
+        let mesh = *self;
+        let external = Labels::from_pairs(labels.iter().copied());
         let mut known: HashMap<String, Vec<Labels>> = HashMap::new();
         blocks::windows(range, self.interval).flat_map(move |window| {
-            let (mut before, mut series) = (std::mem::take(&mut known), Vec::new());
+            let mut before = std::mem::take(&mut known);
+            let mut series = Vec::new();
             for pod in mesh.scraped_pods(window) {
                 let all = || pod.stored_series().iter().map(|labels| labels.with(&external)).collect();
                 let labels: Vec<Labels> = before.remove(&pod.name).unwrap_or_else(all);
@@ -76,8 +78,10 @@ mod tests {
 
     #[test]
     fn requests_have_each_sample_once() {
-        let (mesh, range) = (Mesh { classic: false, ..Mesh::SMALL }, TimeRange::new(1_234, 2 * HOUR));
-        let (mut sent, mut count) = (BTreeSet::new(), 0);
+        let mesh = Mesh { classic: false, ..Mesh::SMALL };
+        let range = TimeRange::new(1_234, 2 * HOUR);
+        let mut sent = BTreeSet::new();
+        let mut count = 0;
         for request in mesh.remote_write(&[("cluster", "edge")], 0, range) {
             let body = snap::raw::Decoder::new().decompress_vec(&request.body).unwrap();
             for series in WriteRequest::decode(&body[..]).unwrap().timeseries.into_iter().map(series_from_proto) {

@@ -32,7 +32,8 @@ impl Mesh {
         let up = all.len() - 1;
         for (t, shown) in self.scrapes(pod, replica, range) {
             let mut add = |index: usize, value: Value| {
-                let (series, has_ended) = (&mut all[index], shown != t);
+                let series = &mut all[index];
+                let has_ended = shown != t;
                 match value {
                     Value::Float(value) => {
                         series.timestamps.push(t);
@@ -67,7 +68,8 @@ impl Mesh {
         let succeeds =
             move |number: i64| missed_one_in == 0 || !(random.at(number).0 >> 16).is_multiple_of(missed_one_in);
         let number_at = move |t: i64| (t - offset).div_euclid(interval);
-        let (first, end) = (number_at(pod.life.mint) + 1, number_at(pod.life.maxt - MAX_DELAY) + 1);
+        let first = number_at(pod.life.mint) + 1;
+        let end = number_at(pod.life.maxt - MAX_DELAY) + 1;
         let numbers = first.max(number_at(range.mint) - 1)..end.min(number_at(range.maxt) + 1);
         let samples = numbers.filter(move |number| succeeds(*number)).map(move |number| (time(number), time(number)));
         let marker = (first..end).rev().find(|number| succeeds(*number)).map(|last| (time(end), time(last)));
@@ -78,7 +80,8 @@ impl Mesh {
 impl Pod {
     /// Returns the labels of [`Pod::series`] as Prometheus stores them, followed by those of `up`.
     pub(crate) fn stored_series(&self) -> Vec<Labels> {
-        let (target, up) = (self.target_labels(), Labels::from_pairs([(METRIC_NAME, "up")]));
+        let target = self.target_labels();
+        let up = Labels::from_pairs([(METRIC_NAME, "up")]);
         self.series().iter().chain([&up]).map(|labels| labels.with(&target)).collect()
     }
 }
@@ -114,7 +117,8 @@ mod tests {
         let all: Vec<Series> = Mesh::SMALL.series(0, RANGE).collect();
         let labels = |name: &str| all.iter().find(|series| series.labels.metric_name() == name).unwrap().labels.len();
         assert_eq!([REQUESTS, DURATION, &format!("{DURATION}_bucket"), MEMORY].map(labels), [30, 30, 31, 7]);
-        let (mut ended, mut gaps) = (0, BTreeMap::new());
+        let mut ended = 0;
+        let mut gaps = BTreeMap::new();
         for series in all.iter().filter(|series| series.histograms.is_empty()) {
             let (last, others) = series.values.split_last().unwrap();
             assert!(is_stale_nan(*last) || series.timestamps[others.len()] > RANGE.maxt - 60_000, "{}", series.labels);

@@ -63,11 +63,14 @@ fn contents(bucket: &Path) -> anyhow::Result<BTreeMap<u64, (u64, u64)>> {
 
 /// Runs a compactor until it has finished. Returns its CPU time and duration in seconds, and its peak memory in MiB.
 async fn compact(run: &Run, dir: &Path, build: &Build, flags: &[&str]) -> anyhow::Result<[f64; 3]> {
-    let (input, bucket, work) =
-        (uploaded(run).await?, servers::folder(dir, "bucket")?, servers::folder(dir, "compact")?);
+    let input = uploaded(run).await?;
+    let bucket = servers::folder(dir, "bucket")?;
+    let work = servers::folder(dir, "compact")?;
     rule_files::list(&input)?.iter().try_for_each(|block| link(block, &bucket))?;
     let log = work.join("compact.log");
-    let (before, began, mut peak) = (usage::cpu_of_ended_children()?, Instant::now(), 0.0);
+    let before = usage::cpu_of_ended_children()?;
+    let began = Instant::now();
+    let mut peak = 0.0;
     let mut process = tokio::process::Command::new(&build.binary)
         .args(["compact", "--consistency-delay=0s", "--delete-delay=0s"])
         .args(flags)

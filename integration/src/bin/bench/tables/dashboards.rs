@@ -40,11 +40,15 @@ struct Sources {
 }
 
 async fn sources(run: &Run, dir: &Path) -> anyhow::Result<Sources> {
-    let ((mesh, length), now) = (run.size.dashboards, data::now() / MINUTE * MINUTE);
+    let (mesh, length) = run.size.dashboards;
+    let now = data::now() / MINUTE * MINUTE;
     // The samples of the next minutes are loaded in advance. Prometheus accepts those of the next 10 minutes.
-    let (old, head) = (data::before(now - HEAD, length - HEAD + HOUR), TimeRange::new(now - HEAD, now + 9 * MINUTE));
+    let old = data::before(now - HEAD, length - HEAD + HOUR);
+    let head = TimeRange::new(now - HEAD, now + 9 * MINUTE);
     let recorded: Arc<[_]> = recorded::series(run, dir, mesh, old.union(head)).await?.into();
-    let (bucket, mut pair, mut single) = (dir.join("bucket"), Vec::new(), None);
+    let bucket = dir.join("bucket");
+    let mut pair = Vec::new();
+    let mut single = None;
     for number in 0..2 {
         let replica = Replica::new(mesh, number).with_recorded(Arc::clone(&recorded));
         let blocks = replica.write_blocks(&bucket, old).await?;
@@ -109,7 +113,8 @@ fn with_empty_cache(subject: &Subject) -> Subject {
 async fn compare(subjects: &[Subject], dashboards: &[Dashboard], differing: &mut [f64]) -> anyhow::Result<usize> {
     let subjects: Vec<Subject> = subjects.iter().map(with_empty_cache).collect();
     let reference = subjects.iter().find(|subject| subject.column.name == PLAIN).context("no reference")?;
-    let (now, mut with_data) = (data::now(), 0);
+    let now = data::now();
+    let mut with_data = 0;
     for requests in [panels(dashboards, now - REFRESH), panels(dashboards, now)] {
         let bodies = load(reference, &requests).await?;
         let expected: Vec<_> = bodies.iter().map(|body| Points::parse(body)).collect();
@@ -137,7 +142,8 @@ async fn compare(subjects: &[Subject], dashboards: &[Dashboard], differing: &mut
 
 /// Returns the CPU time of a first load, and of a refresh.
 async fn cost(subject: &Subject, dashboards: &[Dashboard]) -> anyhow::Result<[f64; 2]> {
-    let (subject, start) = (with_empty_cache(subject), data::now() - REFRESHES * REFRESH);
+    let subject = with_empty_cache(subject);
+    let start = data::now() - REFRESHES * REFRESH;
     let listings = dashboards.iter().flat_map(|dashboard| dashboard.listings.iter().cloned());
     let first: Vec<_> = listings.chain(panels(dashboards, start)).collect();
     let refreshes: Vec<_> = (1..=REFRESHES).map(|number| panels(dashboards, start + number * REFRESH)).collect();
@@ -161,8 +167,10 @@ pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
     }
     ensure!(!files.is_empty(), "{} has no dashboard with the extension .json", folder.display());
 
-    let (sources, (mesh, length)) = (sources(run, dir).await?, run.size.dashboards);
-    let (mut subjects, mut running) = (Vec::new(), Vec::new());
+    let sources = sources(run, dir).await?;
+    let (mesh, length) = run.size.dashboards;
+    let mut subjects = Vec::new();
+    let mut running = Vec::new();
     for build in &run.builds {
         let (own, processes) = arrangements(build, dir, &sources).await?;
         subjects.extend(own);

@@ -53,7 +53,8 @@ fn pids(processes: &[Farview]) -> Vec<u32> {
 impl Load {
     async fn new(run: &Run) -> anyhow::Result<Self> {
         // VictoriaMetrics hides the newest samples from queries.
-        let ((mesh, length), end) = (run.size.receiver, (data::now() / MINUTE - 1) * MINUTE);
+        let (mesh, length) = run.size.receiver;
+        let end = (data::now() / MINUTE - 1) * MINUTE;
         let range = data::before(end, length);
         let encode = |window| tokio::task::spawn_blocking(move || Vec::from_iter(mesh.remote_write(&[], 0, window)));
         let mut requests = try_join_all(blocks::windows(range, 5 * MINUTE).map(encode)).await?.concat();
@@ -76,7 +77,8 @@ impl Load {
         let pids = pids(processes);
         usage::idle(&pids).await?;
         usage::reset_peak_memory(&pids)?;
-        let (cpu, memory) = (usage::cpu(&pids)?, usage::memory(&pids));
+        let cpu = usage::cpu(&pids)?;
+        let memory = usage::memory(&pids);
         for scrape in &self.scrapes {
             try_join_all(scrape.iter().map(|request| remote_write::post(url, &[], request.clone()))).await?;
         }
@@ -107,7 +109,8 @@ impl Load {
     ) -> anyhow::Result<[f64; 6]> {
         let addresses: Vec<_> = members.iter().map(|member| member.grpc).collect();
         let traffic = || usage::traffic(addresses.iter().copied()).unwrap_or(f64::NAN);
-        let (before, copies) = (traffic(), members.len().min(2) as f64);
+        let before = traffic();
+        let copies = members.len().min(2) as f64;
         let [cpu, memory, peak] = self.send(url, members, copies).await?;
         let between = if members.len() > 1 { (traffic() - before) / self.samples() } else { f64::NAN };
 
@@ -154,7 +157,8 @@ impl Load {
             }
             Kind::Three(build) => {
                 std::fs::create_dir(dir.join("bucket"))?;
-                let (s3, dns) = (S3Server::start(dir).await?, DnsServer::start().await?);
+                let s3 = S3Server::start(dir).await?;
+                let dns = DnsServer::start().await?;
                 s3.create_atomically();
                 let mut receivers = Receivers::start(&build.binary, dir, &dns, &s3.yaml("bucket"), &[]).await?;
                 receivers.settled().await?;

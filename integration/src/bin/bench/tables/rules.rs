@@ -33,7 +33,8 @@ fn per_service(mesh: Mesh) -> Vec<Value> {
     let group = |workload| {
         let name = Mesh::name(workload);
         let rate = |metric: &str, more: &str| format!("rate({metric}{{destination_workload='{name}'{more}}}[5m])");
-        let (all, failed) = (rate(REQUESTS, ""), rate(REQUESTS, ", response_code=~'5..'"));
+        let all = rate(REQUESTS, "");
+        let failed = rate(REQUESTS, ", response_code=~'5..'");
         let quantile =
             |q| format!("histogram_quantile({q}, sum by (le) ({}))", rate(&format!("{DURATION}_bucket"), ""));
         let rules = [
@@ -57,10 +58,12 @@ fn per_service(mesh: Mesh) -> Vec<Value> {
 /// Starts the rulers of all builds, and as the last system a Prometheus with the rules.
 async fn start(run: &Run, dir: &Path, groups: &[Value]) -> anyhow::Result<Vec<System>> {
     let (mesh, interval) = run.size.rules;
-    let (file, interval) = (servers::folder(dir, "rules")?.join("rules.yaml"), format!("{}s", interval / 1_000));
+    let file = servers::folder(dir, "rules")?.join("rules.yaml");
+    let interval = format!("{}s", interval / 1_000);
     std::fs::write(&file, serde_json::to_string_pretty(&json!({"groups": groups}))?)?;
     // The samples are loaded in advance, so that only rules take CPU time. Prometheus accepts those of the next 10 minutes.
-    let (replica, head) = (Replica::new(mesh, 0), TimeRange::new(data::now() - 6 * MINUTE, data::now() + 6 * MINUTE));
+    let replica = Replica::new(mesh, 0);
+    let head = TimeRange::new(data::now() - 6 * MINUTE, data::now() + 6 * MINUTE);
     let mut systems = Vec::new();
     for build in run.builds.iter().filter(|build| !build.is_thanos()) {
         for (column, is_sharing) in [(build.column(), true), (build.variant("without sharing"), false)] {
@@ -129,7 +132,8 @@ async fn with_data(reference: &Subject, groups: &[Value]) -> anyhow::Result<usiz
 
 /// Returns the CPU time of each system for one evaluation of all rules.
 async fn cost(run: &Run, systems: &[System], rules: usize) -> anyhow::Result<Vec<f64>> {
-    let (interval, rounds) = (run.size.rules.1, run.args.rounds.unwrap_or(run.size.rounds));
+    let interval = run.size.rules.1;
+    let rounds = run.args.rounds.unwrap_or(run.size.rounds);
     let counters = async || {
         let of = async |system: &System| {
             let evaluations = system.processes[0].metric("prometheus_rule_evaluations_total", "").await?;

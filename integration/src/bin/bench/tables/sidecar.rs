@@ -12,7 +12,8 @@ use std::path::Path;
 pub(super) const HEAD: i64 = 2 * HOUR;
 
 pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
-    let ((mesh, length), end) = (run.size.sidecar, data::now() / MINUTE * MINUTE);
+    let (mesh, length) = run.size.sidecar;
+    let end = data::now() / MINUTE * MINUTE;
     let start = async |number| {
         let replica = Replica::new(mesh, number);
         let blocks = replica.write_blocks(&dir.join("blocks"), data::before(end - HEAD, length - HEAD)).await?;
@@ -20,7 +21,8 @@ pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
     };
     let (first, second) = tokio::try_join!(start(0), start(1))?;
 
-    let (mut subjects, mut running) = (Vec::new(), Vec::new());
+    let mut subjects = Vec::new();
+    let mut running = Vec::new();
     for build in &run.builds {
         let sidecars = [servers::sidecar(build, dir, &first).await?, servers::sidecar(build, dir, &second).await?];
         let single = servers::query(build, dir, &[&sidecars[0]], &[]).await?;

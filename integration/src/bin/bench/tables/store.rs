@@ -11,14 +11,17 @@ use std::path::Path;
 
 pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
     let (mesh, length) = run.size.store;
-    let (range, one, two) = (data::before(PAST + length, length), dir.join("one"), dir.join("two"));
+    let range = data::before(PAST + length, length);
+    let one = dir.join("one");
+    let two = dir.join("two");
     let blocks = Replica::new(mesh, 0).write_blocks(&one, range).await?;
     Replica::new(mesh, 1).write_blocks(&two, range).await?;
     blocks.iter().try_for_each(|block| link(block, &two))?;
     let victoria = Replica::new(mesh, 0).victoria(run, dir, range).await?;
     let prometheus = Prometheus::start(run, dir, 0, &blocks, json!({})).await?;
 
-    let (mut subjects, mut running) = (Vec::new(), Vec::new());
+    let mut subjects = Vec::new();
+    let mut running = Vec::new();
     for build in &run.builds {
         let buckets = [
             (&one, build.column(), answers::ROUNDING),

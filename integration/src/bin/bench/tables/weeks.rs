@@ -19,7 +19,8 @@ use std::path::Path;
 const RECENT: i64 = 6 * HOUR;
 
 pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
-    let (mesh, range) = (run.size.weeks.0, compactor::range(run));
+    let mesh = run.size.weeks.0;
+    let range = compactor::range(run);
     let end = range.maxt + 1 + RECENT;
     let victoria = Replica::new(mesh, 0).victoria(run, dir, TimeRange::new(range.mint, end - 1)).await?;
     let start = async |number| {
@@ -28,7 +29,8 @@ pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
         replica.prometheus(run, dir, &blocks, data::before(end, HEAD), json!({})).await
     };
     let (first, second) = tokio::try_join!(start(0), start(1))?;
-    let (mut subjects, mut running) = (Vec::new(), Vec::new());
+    let mut subjects = Vec::new();
+    let mut running = Vec::new();
     for build in &run.builds {
         let bucket = compactor::compacted(run, dir, build).await?;
         let sidecars = [servers::sidecar(build, dir, &first).await?, servers::sidecar(build, dir, &second).await?];
@@ -60,7 +62,8 @@ pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
     subjects.push(Subject::victoria(&victoria));
 
     let days = (run.size.weeks.1 / (14 * DAY) * 14 - 2).min(40);
-    let (start, end) = (end - 5 * MINUTE - days * DAY, end - 5 * MINUTE);
+    let start = end - 5 * MINUTE - days * DAY;
+    let end = end - 5 * MINUTE;
     let whole = |query: &str| Request::range(query, start, end, 6 * HOUR);
     let increase = |matchers: &str| format!("sum(increase({REQUESTS}{matchers}[{days}d]))");
     let ratio = format!("{} / {}", increase("{response_code='503'}"), increase(""));

@@ -59,7 +59,8 @@ async fn day_before(api: &Api, metric: &Metric, now: i64, limit: usize) -> Resul
 }
 
 async fn find(api: &Api, limit: usize) -> Result<Metrics, ApiError> {
-    let (params, now) = (Params::internal(), farview_facts::now());
+    let params = Params::internal();
+    let now = farview_facts::now();
     let start = || params.run_with(&api.settings, true, api.engine.budget());
     let status = api.collector.tsdb_status(&start()?, METRICS, &[]).await?;
     let large = status.series_count_by_metric_name.iter().filter(|metric| metric.value >= MIN_SERIES);
@@ -69,7 +70,8 @@ async fn find(api: &Api, limit: usize) -> Result<Metrics, ApiError> {
         // Other metrics than `up` may be new.
         let is_comparable = count(api, "up", now - DAY, 1).await? == Some(1);
         let is_known = unused::known_since(api, &params, now).await? <= now - PERIOD;
-        let (run, mut unused) = (start()?, Vec::new());
+        let run = start()?;
+        let mut unused = Vec::new();
         if is_known {
             unused = unused::find(api, &run, now).await?;
         }

@@ -51,7 +51,8 @@ impl LeafStore for Grpc {
         settings.matchers = tenant.restrict(&settings.matchers);
         let limits = [settings.max_series, self.engine.fanout.max_series];
         settings.max_series = limits.into_iter().filter(|limit| *limit > 0).min().unwrap_or_default();
-        let (replica_labels, budget) = (settings.replica_labels.clone(), Arc::clone(budget));
+        let replica_labels = settings.replica_labels.clone();
+        let budget = Arc::clone(budget);
         let run = QueryRun::new(PartialResponse::Abort, replica_labels, Vec::new(), tenant, self.timeout, budget);
         let leaves = Leaves { expected: Some(request.own.clone()), ..self.engine.leaves_with(&run, settings) };
         Arc::new(leaves).divide(divisible).ok().filter(|_| run.is_complete()).unwrap_or_default()
@@ -61,10 +62,12 @@ impl LeafStore for Grpc {
 #[async_trait::async_trait]
 impl FingerprintSource for Grpc {
     async fn fingerprints(&self, request: FingerprintsRequest) -> Result<Fingerprints, StoreError> {
-        let (fanout, tenant) = (&self.engine.fanout, self.tenancy.tenant("")?);
+        let fanout = &self.engine.fanout;
+        let tenant = self.tenancy.tenant("")?;
         let before = version(&fanout.endpoints.all());
         // Endpoints get a quarter of this time. The caller probably has the same timeout, and needs an answer before it ends.
-        let (timeout, replica_labels) = (2 * fanout.timeline_timeout, self.replica_labels.clone());
+        let timeout = 2 * fanout.timeline_timeout;
+        let replica_labels = self.replica_labels.clone();
         let run =
             QueryRun::new(PartialResponse::Warn, replica_labels, Vec::new(), tenant, timeout, self.engine.budget());
         // During an outage, nothing of this service is cached, but it still evaluates aggregations.

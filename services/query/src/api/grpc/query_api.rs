@@ -101,7 +101,8 @@ impl Services {
             query.lookback_delta = Some(lookback);
         }
         let held = self.0.engine.evaluate(&run, query).await.map_err(status)?;
-        let (mut warnings, annotations) = (run.grpc_warnings(takes_infos), &held.answer.annotations);
+        let mut warnings = run.grpc_warnings(takes_infos);
+        let annotations = &held.answer.annotations;
         warnings.extend(annotations.shown(Severity::Warning, &evaluation.text));
         warnings.extend(annotations.shown(Severity::Info, &evaluation.text));
         Ok(Evaluated { held, warnings })

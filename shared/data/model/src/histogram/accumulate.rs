@@ -150,7 +150,9 @@ impl<C: Count> Accumulator<C> {
         let other_zero = self.reconcile_zero_buckets(other);
         self.zero.add(signed(other_zero));
         self.reduce_to(other.schema);
-        let (threshold, schema, steps) = (self.zero_threshold, other.schema, other.schema.saturating_sub(self.schema));
+        let threshold = self.zero_threshold;
+        let schema = other.schema;
+        let steps = other.schema.saturating_sub(self.schema);
         if steps == 0 && other.begins_after(threshold) {
             self.positive.add_spans(&other.positive_spans, &other.positive_buckets, signed);
             return self.negative.add_spans(&other.negative_spans, &other.negative_buckets, signed);
@@ -190,7 +192,8 @@ impl<C: Count> Accumulator<C> {
 
     /// Widens the zero bucket so that it includes that of `other`. Returns the number of observations of `other` in it.
     fn reconcile_zero_buckets(&mut self, other: &FloatHistogram) -> f64 {
-        let (mut other_zero, mut other_threshold) = (other.zero_count, other.zero_threshold);
+        let mut other_zero = other.zero_count;
+        let mut other_threshold = other.zero_threshold;
         loop {
             if self.zero_threshold > other_threshold {
                 (other_zero, other_threshold) = other.zero_count_within(self.zero_threshold);
@@ -203,7 +206,8 @@ impl<C: Count> Accumulator<C> {
     }
 
     fn widen_zero_bucket(&mut self, threshold: f64) {
-        let (positive, negative) = (self.positive.iter(), self.negative.iter());
+        let positive = self.positive.iter();
+        let negative = self.negative.iter();
         (self.zero, self.zero_threshold) = count_within(self.schema, self.zero, positive, negative, threshold);
         // The threshold is the end of a populated bucket, or within an empty one.
         self.drop_within(self.zero_threshold);

@@ -170,7 +170,8 @@ impl FloatHistogram {
 
     fn positive_bucket(&self, index: i32, count: f64) -> Bucket {
         let bound = |index| upper_bound(index, self.schema, self.custom_bounds());
-        let (lower, upper) = (bound(index.saturating_sub(1)), bound(index));
+        let lower = bound(index.saturating_sub(1));
+        let upper = bound(index);
         let lower_inclusive = if self.uses_custom_buckets() { index == 0 } else { lower < 0.0 };
         let upper_inclusive = self.uses_custom_buckets() || upper > 0.0;
         Bucket { index, lower, upper, lower_inclusive, upper_inclusive, count }
@@ -263,7 +264,8 @@ mod tests {
             }
             prop_assert_eq!(&Indexed::new(&spans, &counts).collect::<Vec<_>>(), &expected);
             let mut both = Indexed::new(&spans, &counts);
-            let (mut front, mut back) = (Vec::new(), Vec::new());
+            let mut front = Vec::new();
+            let mut back = Vec::new();
             for from_front in takes.into_iter().chain(std::iter::repeat(true)) {
                 let next = if from_front { both.next() } else { both.next_back() };
                 match next {

@@ -47,7 +47,8 @@ impl FloatHistogram {
     }
 
     fn custom_reset(&self, previous: &Self) -> bool {
-        let (own, other) = (self.custom_bounds(), previous.custom_bounds());
+        let own = self.custom_bounds();
+        let other = previous.custom_bounds();
         if custom::same_bounds(own, other) {
             return has_decrease(self.positive_indexed(), previous.positive_indexed());
         }
@@ -57,7 +58,8 @@ impl FloatHistogram {
                 histogram.positive_indexed().map(|(index, count)| (custom::index_in(&shared, index, bounds), count)),
             )
         };
-        let (now, before) = (on_shared(self, own), on_shared(previous, other));
+        let now = on_shared(self, own);
+        let before = on_shared(previous, other);
         has_decrease(now.iter(), before.iter())
     }
 }

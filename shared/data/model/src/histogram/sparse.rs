@@ -137,7 +137,8 @@ impl<C: Count> Sparse<C> {
 
     /// Like [`Sparse::add`], for the spans and counts of a histogram. `signed` is applied to each count.
     pub(super) fn add_spans(&mut self, spans: &[Span], mut counts: &[f64], signed: impl Fn(f64) -> f64 + Copy) {
-        let (mut first, mut at) = (0i32, 0);
+        let mut first = 0i32;
+        let mut at = 0;
         for span in spans {
             first = first.wrapping_add(span.offset);
             let own;
@@ -191,7 +192,9 @@ pub(super) fn subtract(spans: &[Span], own: &[f64], other: &[f64]) -> (Vec<Span>
     let mut counts: Vec<f64> = own.iter().zip(other).map(|(own, other)| own - other).collect();
     let mut out = Vec::with_capacity(spans.len() + 4);
     // `gap` is the distance from the end of the last span in `out`.
-    let (mut read, mut written, mut gap) = (0, 0, 0i32);
+    let mut read = 0;
+    let mut written = 0;
+    let mut gap = 0i32;
     for span in spans {
         gap = gap.wrapping_add(span.offset);
         let end = counts.len().min(read + span.length as usize);
@@ -214,7 +217,8 @@ pub(super) fn subtract(spans: &[Span], own: &[f64], other: &[f64]) -> (Vec<Span>
 
 /// Converts buckets in ascending order to spans and counts.
 pub(super) fn to_spans(buckets: impl Iterator<Item = (i32, f64)>) -> (Vec<Span>, Vec<f64>) {
-    let (mut spans, mut counts) = (Vec::<Span>::new(), Vec::with_capacity(buckets.size_hint().1.unwrap_or(0)));
+    let mut spans = Vec::<Span>::new();
+    let mut counts = Vec::with_capacity(buckets.size_hint().1.unwrap_or(0));
     let mut end = 0i32;
     for (index, count) in buckets {
         match spans.last_mut() {

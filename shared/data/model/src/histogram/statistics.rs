@@ -131,7 +131,8 @@ impl FloatHistogram {
     /// Returns the bounds for interpolation. If one side of zero has no observations, the zero bucket ends at 0. The first custom bucket
     /// starts at 0.
     fn sided_bounds(&self, bucket: &Bucket) -> (f64, f64) {
-        let (mut lower, mut upper) = (bucket.lower, bucket.upper);
+        let mut lower = bucket.lower;
+        let mut upper = bucket.upper;
         if self.uses_custom_buckets() {
             if lower == f64::NEG_INFINITY && upper > 0.0 {
                 lower = 0.0;
@@ -170,7 +171,8 @@ impl FloatHistogram {
         if self.interpolates_linearly(bucket) {
             return bucket.lower + (bucket.upper - bucket.lower) * share;
         }
-        let (lower, upper) = (bucket.lower.abs().log2(), bucket.upper.abs().log2());
+        let lower = bucket.lower.abs().log2();
+        let upper = bucket.upper.abs().log2();
         if bucket.lower > 0.0 {
             (lower + (upper - lower) * share).exp2()
         } else {
@@ -183,7 +185,9 @@ impl FloatHistogram {
         if self.interpolates_linearly(bucket) {
             return (value - bucket.lower) / (bucket.upper - bucket.lower);
         }
-        let (lower, upper, value_log) = (bucket.lower.abs().log2(), bucket.upper.abs().log2(), value.abs().log2());
+        let lower = bucket.lower.abs().log2();
+        let upper = bucket.upper.abs().log2();
+        let value_log = value.abs().log2();
         if value > 0.0 { (value_log - lower) / (upper - lower) } else { 1.0 - (value_log - upper) / (lower - upper) }
     }
 }
@@ -191,7 +195,8 @@ impl FloatHistogram {
 /// Adds up buckets until `rank` observations are reached. Returns the last bucket and the number of observations up to and including it.
 /// `rank` may be higher than the number of observations. Returns `None` if all buckets are empty.
 fn reach(buckets: impl Iterator<Item = Bucket>, rank: f64) -> Option<(Bucket, f64)> {
-    let (mut last, mut passed) = (None, 0.0);
+    let mut last = None;
+    let mut passed = 0.0;
     for bucket in buckets.filter(|bucket| bucket.count != 0.0) {
         passed += bucket.count;
         last = Some(bucket);

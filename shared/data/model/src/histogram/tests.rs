@@ -79,7 +79,8 @@ fn custom_bounds_are_reduced_to_the_shared_ones() {
 
 #[test]
 fn exponential_and_custom_buckets_do_not_mix() {
-    let (exponential, custom) = (positive(0, 0, &[1.0]), custom(&[1.0], &[1.0]));
+    let exponential = positive(0, 0, &[1.0]);
+    let custom = custom(&[1.0], &[1.0]);
     assert_eq!(exponential.plus(&custom).unwrap_err(), HistogramError::MixedSchemas);
     assert_eq!(custom.minus(&exponential).unwrap_err(), HistogramError::MixedSchemas);
 }
@@ -340,7 +341,8 @@ fn widened(mut histogram: FloatHistogram, threshold: f64) -> FloatHistogram {
     let outside = |counts: Vec<Bucket>| {
         counts.into_iter().filter(|bucket| bucket.upper.abs().max(bucket.lower.abs()) > threshold)
     };
-    let (positive, negative) = (histogram.positive().collect(), histogram.negative().collect());
+    let positive = histogram.positive().collect();
+    let negative = histogram.negative().collect();
     (histogram.positive_spans, histogram.positive_buckets) =
         sparse::to_spans(outside(positive).map(|bucket| (bucket.index, bucket.count)));
     (histogram.negative_spans, histogram.negative_buckets) =
@@ -393,7 +395,8 @@ proptest! {
     fn both_sides_of_a_trim_add_up(a in any_histogram(), at in -20.0f64..20.0) {
         // For quantiles, but not for trimming, an empty bucket means that there are observations on its side of zero.
         let a = a.compacted();
-        let (below, above) = (a.trimmed(at, Keep::Below), a.trimmed(at, Keep::Above));
+        let below = a.trimmed(at, Keep::Below);
+        let above = a.trimmed(at, Keep::Above);
         prop_assert!((below.count + above.count - a.count).abs() < 1e-9);
         let (fraction, _) = a.fraction(f64::NEG_INFINITY, at);
         prop_assert!(a.count == 0.0 || (below.count / a.count - fraction).abs() < 1e-9);
@@ -432,7 +435,8 @@ proptest! {
             custom_values: (schema % 3 == 0).then(|| counts.as_slice().into()),
             ..FloatHistogram::default()
         };
-        let (a, b) = (build(fields[0]), build(fields[1]));
+        let a = build(fields[0]);
+        let b = build(fields[1]);
         let _ = (a.validate(), a.detect_reset(&b), a.quantile(0.3), a.quantile(0.7), a.fraction(-1.0, value));
         let _ = (a.trimmed(value, Keep::Above), a.variance(), a.to_string(), a == b, a.clone().compacted());
         if let Ok(sum) = a.plus(&b) {

@@ -23,7 +23,9 @@ impl FloatHistogram {
     /// removed, count and sum are estimated from the remaining buckets.
     #[must_use]
     pub fn trimmed(&self, value: f64, keep: Keep) -> Self {
-        let (mut count, mut sum, mut changed) = (0.0, 0.0, false);
+        let mut count = 0.0;
+        let mut sum = 0.0;
+        let mut changed = false;
         let mut take = |bucket: Bucket, rest: Remaining| {
             count += rest.count;
             sum += rest.middle * rest.count;

@@ -84,7 +84,8 @@ fn hex_float(text: &str) -> Option<f64> {
     if whole.is_empty() && fraction.is_empty() {
         return None;
     }
-    let (mut value, mut dropped) = (0u64, 0i32);
+    let mut value = 0u64;
+    let mut dropped = 0i32;
     for c in whole.chars().chain(fraction.chars()) {
         let digit = u64::from(c.to_digit(16)?);
         if value >> 59 == 0 {

@@ -43,7 +43,9 @@ impl Shape {
     /// Quickly parses the long lists of names that dashboards generate: `a|b|c`, `(a|b|c)`, `x-(a|b|c)-y`. Returns `None` for other
     /// patterns.
     pub(super) fn of_names(pattern: &str) -> Option<Self> {
-        let (mut set, mut name, mut before) = (Vec::new(), String::new(), None);
+        let mut set = Vec::new();
+        let mut name = String::new();
+        let mut before = None;
         let mut in_group = false;
         let mut chars = pattern.chars();
         while let Some(c) = chars.next() {

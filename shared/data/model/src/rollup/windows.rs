@@ -142,10 +142,12 @@ impl<V: CounterValue> Points<'_, V> {
         let certain_step = self.resolution().max(MIN_GAP);
         let mut at = 0;
         while at + 1 < times.len() {
-            let (from, end) = (times[at], window_of(times[at + 1]));
+            let from = times[at];
+            let end = window_of(times[at + 1]);
             let is_distant = times[at + 1] - from > WINDOW;
             let last = if is_distant { at + 1 } else { at + times[at + 1..].iter().take_while(|t| **t <= end).count() };
-            let (to, amount) = (times[last], self.change(at, last));
+            let to = times[last];
+            let amount = self.change(at, last);
             let length = (to - from) as f64;
             let is_downsampled =
                 |_: &f64| self.windows.last().is_some_and(|window| window.span.maxt.max(window.t) >= from);
@@ -362,7 +364,8 @@ mod tests {
 
     #[test]
     fn a_selector_sees_the_last_sample_of_a_window_unless_it_is_stale() {
-        let (stale, mut seen) = (f64::from_bits(crate::STALE_NAN_BITS), Vec::new());
+        let stale = f64::from_bits(crate::STALE_NAN_BITS);
+        let mut seen = Vec::new();
         let points = Points {
             times: &[1, WINDOW, WINDOW + 1, WINDOW + 2, 3 * WINDOW + 1],
             values: &[1.0, 2.0, 3.0, stale, 4.0],
@@ -375,7 +378,8 @@ mod tests {
     proptest! {
         #[test]
         fn two_roll_ups_have_the_growth_of_one(steps in prop::collection::vec((WINDOW + 1..MAX_GAP, 0..100u32), 2..40)) {
-            let (mut t, mut total) = (0, 0.0);
+            let mut t = 0;
+            let mut total = 0.0;
             let (times, values): (Vec<i64>, Vec<f64>) = steps.into_iter().map(|(distance, growth)| {
                 (t, total) = (t + distance, total + f64::from(growth));
                 (t, total)

@@ -192,7 +192,8 @@ mod tests {
         fn the_greatest_value_with_a_timestamp_provides_the_sample(
             parts in prop::collection::vec((0i64..60, prop::collection::vec(1i64..5, 1..20), prop::bool::ANY), 1..8),
         ) {
-            let (mut lists, mut expected) = (Vec::new(), BTreeMap::new());
+            let mut lists = Vec::new();
+            let mut expected = BTreeMap::new();
             for (number, (mut t, distances, has_starts)) in parts.into_iter().enumerate() {
                 let mut samples = Samples::default();
                 for distance in distances {

@@ -118,7 +118,8 @@ impl Filling<'_, '_> {
         };
         let lane = &mut self.lanes[number];
         let time = |position: Position| lane.columns.time(position.at);
-        let (last, next) = (last.map(time), next.map(time));
+        let last = last.map(time);
+        let next = next.map(time);
         let markers: Vec<(Position, i64)> = markers.iter().map(|position| (*position, time(*position))).collect();
         let mut from = window.from.max(last.map_or(self.range.mint, |last| last.saturating_add(near + 1)));
         let to = window.to.min(next.map_or(i64::MAX, |next| next.saturating_sub(near + 1)));

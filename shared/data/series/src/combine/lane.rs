@@ -92,7 +92,8 @@ impl<'a> Lane<'a> {
         for end in ends.iter().copied() {
             if end > begin {
                 let read = Decoded::new(begin..end, i64::MAX, &columns);
-                let (mint, maxt) = (columns.time(begin), columns.time(end - 1));
+                let mint = columns.time(begin);
+                let maxt = columns.time(end - 1);
                 segments.push(Segment { mint, maxt, chunks: SmallVec::new(), read: Some(read) });
                 begin = end;
             }
@@ -128,7 +129,8 @@ impl<'a> Lane<'a> {
 
     /// Returns the chunks whose samples are all in a range of the columns, with the number of samples. Chunks that overlap others are omitted.
     pub(super) fn whole_chunks(&self, range: &Range<usize>) -> impl Iterator<Item = (&'a AggrChunk, usize)> {
-        let (from, to) = (self.columns.time(range.start), self.columns.time(range.end - 1));
+        let from = self.columns.time(range.start);
+        let to = self.columns.time(range.end - 1);
         let first = self.segments.partition_point(|segment| segment.mint < from);
         let segments = self.segments[first..].iter().take_while(move |segment| segment.maxt <= to);
         segments.filter_map(move |segment| {
@@ -170,14 +172,16 @@ impl<'a> Lane<'a> {
 
     /// Returns the times of the samples around a position, including stale markers, and the index of its own time among them.
     fn around(&mut self, position: Position) -> Result<(Times, usize), ChunkError> {
-        let (own, end) = (&self.read(position.segment, i64::MAX)?.range, position.at + 2 + MAX_DISTANCES);
+        let own = &self.read(position.segment, i64::MAX)?.range;
+        let end = position.at + 2 + MAX_DISTANCES;
         if own.start + MAX_DISTANCES <= position.at && end <= own.end {
             return Ok((
                 Times::from_slice(&self.columns.samples.timestamps[position.at - MAX_DISTANCES..end]),
                 MAX_DISTANCES,
             ));
         }
-        let (t, mut times) = (self.columns.time(position.at), Times::new());
+        let t = self.columns.time(position.at);
+        let mut times = Times::new();
         for segment in (0..=position.segment).rev() {
             let all = self.times(segment)?;
             let earlier = &all[..all.partition_point(|time| *time < t)];
@@ -186,7 +190,8 @@ impl<'a> Lane<'a> {
                 break;
             }
         }
-        let (at, end) = (times.len(), times.len() + 2 + MAX_DISTANCES);
+        let at = times.len();
+        let end = times.len() + 2 + MAX_DISTANCES;
         for segment in position.segment..self.segments.len() {
             let all = self.times(segment)?;
             let later = &all[all.partition_point(|time| *time < t)..];
@@ -312,8 +317,9 @@ impl<'a> Lane<'a> {
     /// stale marker.
     pub(super) fn run(&mut self, position: Position, to: i64) -> Result<Range<usize>, ChunkError> {
         let read = self.read(position.segment, i64::MAX)?;
-        let (Range { start: begin, end }, is_even, shortest) =
-            (read.range.clone(), read.min_distance.is_some(), read.shortest);
+        let Range { start: begin, end } = read.range.clone();
+        let is_even = read.min_distance.is_some();
+        let shortest = read.shortest;
         let times = &self.columns.samples.timestamps[position.at..end];
         if is_even && self.limits.is_empty() {
             let wanted = if times[times.len() - 1] <= to { times.len() } else { times.partition_point(|t| *t <= to) };
@@ -321,8 +327,10 @@ impl<'a> Lane<'a> {
         }
         let mut at = position.at + 1;
         while at < end && self.columns.time(at) <= to && !is_stale_marker(self.columns.value(at)) {
-            let (times, t) = (&self.columns.samples.timestamps[begin..end], self.columns.time(at));
-            let (before, distance) = (at - 1 - begin, t - self.columns.time(at - 1));
+            let times = &self.columns.samples.timestamps[begin..end];
+            let t = self.columns.time(at);
+            let before = at - 1 - begin;
+            let distance = t - self.columns.time(at - 1);
             let is_inside = before >= MAX_DISTANCES && at + MAX_DISTANCES < end;
             let ends_run = if is_gap(distance, self.limit(at - 1)) {
                 true
@@ -446,7 +454,8 @@ pub(super) fn interval_of(chunk: &AggrChunk) -> Option<i64> {
 /// Returns a lower bound of the distances between `times` if the largest one is less than 1.5 times that bound. This is
 /// the usual case, and the check can be vectorized.
 pub(super) fn min_distance_if_even(times: &[i64]) -> Option<i64> {
-    let (first, last) = (times.first()?, times.last()?);
+    let first = times.first()?;
+    let last = times.last()?;
     let interval = (last - first) / (times.len() as i64 - 1).max(1);
     if times.len() <= MIN_DISTANCES || interval < 8 {
         return None;

@@ -15,12 +15,14 @@ pub(super) type Times = SmallVec<[i64; 2 * MAX_DISTANCES + 2]>;
 /// Returns the samples whose distances are near the one that follows the sample at the index `at`; `None` if there are too few.
 #[inline(always)]
 fn near(times: &[i64], at: usize) -> Option<&[i64]> {
-    let (before, after) = (&times[at.saturating_sub(MAX_DISTANCES)..at], times.get(at + 2..).unwrap_or_default());
-    let (from, until) =
-        (times[at].saturating_sub(REACH), times.get(at + 1).unwrap_or(&times[at]).saturating_add(REACH));
+    let before = &times[at.saturating_sub(MAX_DISTANCES)..at];
+    let after = times.get(at + 2..).unwrap_or_default();
+    let from = times[at].saturating_sub(REACH);
+    let until = times.get(at + 1).unwrap_or(&times[at]).saturating_add(REACH);
     let earlier = before.len() - before.partition_point(|t| *t < from);
     let later = after[..after.len().min(MAX_DISTANCES)].partition_point(|t| *t <= until);
-    let (begin, end) = (at.saturating_sub(earlier.max(MIN_DISTANCES)), at + 2 + later.max(MIN_DISTANCES));
+    let begin = at.saturating_sub(earlier.max(MIN_DISTANCES));
+    let end = at + 2 + later.max(MIN_DISTANCES);
     Some(&times[begin..end.min(times.len())]).filter(|near| near.len() > MIN_DISTANCES)
 }
 
@@ -60,7 +62,9 @@ fn interval_of_sparse(near: &[i64], distance: i64) -> Option<i64> {
 /// Returns the lower median of the distances between `near`, in ms.
 fn median(near: &[i64]) -> i64 {
     // Counting has no branches, and is faster than sorting so few values. Each count narrows the range of the median.
-    let (middle, mut median, mut beyond) = ((near.len() - 2) / 2, -1, i64::MAX);
+    let middle = (near.len() - 2) / 2;
+    let mut median = -1;
+    let mut beyond = i64::MAX;
     for distance in near.array_windows().map(|[a, b]| b - a) {
         if (median < distance) & (distance < beyond) {
             (median, beyond) =
@@ -120,7 +124,8 @@ mod tests {
             let sum = |t: &mut i64, distance: i64| { *t += distance; Some(*t) };
             let times: Vec<i64> = [0].into_iter().chain(distances).scan(0, sum).collect();
             let at = at.index(times.len());
-            let (begin, end) = (times.partition_point(|t| *t < times[at] - 300_000), times.partition_point(|t| *t <= times[at] + 300_000));
+            let begin = times.partition_point(|t| *t < times[at] - 300_000);
+            let end = times.partition_point(|t| *t <= times[at] + 300_000);
             prop_assert_eq!(interval(&times[begin..end], at - begin), interval(&times, at));
             prop_assert_eq!(is_gap_at(&times, at, distance), interval(&times, at).map(|interval| is_gap(distance, interval)));
         }

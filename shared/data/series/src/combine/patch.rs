@@ -122,7 +122,8 @@ pub(super) fn fill_gaps(
     let mut patches: SmallVec<[(usize, Range<usize>); MAX_GAPS]> = SmallVec::new();
     for (at, interval) in gaps {
         let near = interval / 2 + 1;
-        let (from, to) = (first.timestamps[at] + near, first.timestamps[at + 1] - near);
+        let from = first.timestamps[at] + near;
+        let to = first.timestamps[at + 1] - near;
         let wanted = TimeRange::new(from.max(range.mint), to.min(range.maxt));
         let begin = found.timestamps.len();
         let chunks = &second.chunks[second.chunks.partition_point(|chunk| chunk.maxt < wanted.mint)..];
@@ -164,7 +165,8 @@ mod tests {
     #[test]
     fn a_gap_after_a_counter_reset_is_filled_as_in_the_general_way() {
         for reset in 1..50 {
-            let (mut a, mut b) = (Samples::default(), Samples::default());
+            let mut a = Samples::default();
+            let mut b = Samples::default();
             for n in 0..100 {
                 if !(50..60).contains(&n) {
                     a.push(n * 10_000, if (reset..50).contains(&n) { 1.0 } else { 10.0 });
@@ -178,7 +180,9 @@ mod tests {
                 let packed = AggrChunk::pack(samples).unwrap().into_iter();
                 chunks.extend(packed.map(|chunk| AggrChunk { source: source.clone(), ..chunk }));
             }
-            let (range, mut found, mut expected) = (TimeRange::new(0, 990_000), Samples::default(), Samples::default());
+            let range = TimeRange::new(0, 990_000);
+            let mut found = Samples::default();
+            let mut expected = Samples::default();
             SeriesReader::new("rate", DedupFunc::Fill).read(&chunks, range, &mut found).unwrap();
             combine(vec![a, b], range, true, &mut expected);
             assert_eq!(found, expected, "reset at scrape {reset}");

@@ -36,7 +36,8 @@ impl Schedule {
     /// Returns the schedule for a known interval, and how regular the scrapes are: 1 if all have the same offset, 0 if
     /// they are evenly distributed.
     pub(super) fn with_interval(times: &[i64], interval: i64) -> (Self, f64) {
-        let (mut x, mut y) = (0.0, 0.0);
+        let mut x = 0.0;
+        let mut y = 0.0;
         for t in times {
             let (sin, cos) = (t.rem_euclid(interval) as f64 / interval as f64 * TAU).sin_cos();
             (x, y) = (x + cos, y + sin);

@@ -225,7 +225,8 @@ impl<'o> Steps<'o> {
         at: usize,
     ) -> Result<Option<Hold>, ChunkError> {
         let columns = &lanes[lane].columns;
-        let (t, value) = (columns.time(at), columns.value(at));
+        let t = columns.time(at);
+        let value = columns.value(at);
         if is_stale_marker(value) {
             self.copy(columns, at..at + 1);
             return Ok(Some(hold));
@@ -277,7 +278,9 @@ impl<'o> Steps<'o> {
 
 impl Last {
     fn new(lane: usize, columns: &Columns, at: usize) -> Self {
-        let (t, value, start) = (columns.time(at), columns.value(at), columns.start(at));
+        let t = columns.time(at);
+        let value = columns.value(at);
+        let start = columns.start(at);
         Self { lane, t, value, histogram: columns.histogram(at).cloned(), start }
     }
 }

@@ -24,7 +24,8 @@ use std::ops::Range;
 pub fn merge_overlaps(chunks: &[AggrChunk]) -> Result<Vec<AggrChunk>, ChunkError> {
     let all: Vec<&AggrChunk> = chunks.iter().collect();
     let mut lane = Lane::of_chunks(&all, Reading::Average, i64::MAX / 4);
-    let (mut out, mut samples) = (Vec::with_capacity(chunks.len()), Samples::default());
+    let mut out = Vec::with_capacity(chunks.len());
+    let mut samples = Samples::default();
     for segment in 0..lane.segment_count() {
         if let [chunk] = lane.chunks_of(segment) {
             out.push((*chunk).clone());
@@ -68,14 +69,16 @@ fn penalty(chunks: &[AggrChunk], lists: &[List<'_>]) -> Result<Vec<AggrChunk>, C
     let samples = |list: &List<'_>| {
         let mut lane = list.lane(i64::MAX / 4);
         lane.read_all()?;
-        let (columns, mut samples) = (&mut lane.columns, Samples::default());
+        let columns = &mut lane.columns;
+        let mut samples = Samples::default();
         match columns.histograms.is_empty() {
             true => samples = std::mem::take(&mut columns.samples),
             false => columns.copy(0..columns.len(), &mut samples),
         }
         Ok(samples)
     };
-    let (mut out, mut all) = (Vec::with_capacity(chunks.len()), Samples::default());
+    let mut out = Vec::with_capacity(chunks.len());
+    let mut all = Samples::default();
     if let [a, b] = lists
         && let (Some(a), Some(b)) = (floats(a), floats(b))
     {
@@ -105,12 +108,13 @@ fn fill(chunks: &[AggrChunk], lists: &[List<'_>]) -> Result<Vec<AggrChunk>, Chun
     runs.iter().try_for_each(|run| steps.push(&mut lanes, run))?;
     let is_coarser = steps.has_reduced_schema();
 
-    let (mut out, mut done) = (Vec::with_capacity(chunks.len()), SampleIndex::default());
+    let mut out = Vec::with_capacity(chunks.len());
+    let mut done = SampleIndex::default();
     let encoding = common_encoding(chunks.iter());
     for run in &runs {
         for (chunk, len) in lanes[run.lane].whole_chunks(&run.range) {
-            let (begin, end) =
-                (SampleIndex::of(&samples, chunk.mint), SampleIndex::of(&samples, chunk.maxt.saturating_add(1)));
+            let begin = SampleIndex::of(&samples, chunk.mint);
+            let end = SampleIndex::of(&samples, chunk.maxt.saturating_add(1));
             let is_float = matches!(&chunk.data, ChunkData::Raw(raw) if raw.encoding.is_float());
             if end.samples() - begin.samples() == len && (is_float || !is_coarser) {
                 encode(&done.until(begin, &samples), encoding, &mut out)?;
@@ -145,7 +149,8 @@ impl SampleIndex {
 
     /// Returns the samples between two positions.
     fn until(self, end: Self, samples: &Samples) -> Samples {
-        let (float, histogram) = (self.float..end.float, self.histogram..end.histogram);
+        let float = self.float..end.float;
+        let histogram = self.histogram..end.histogram;
         let starts = |starts: &[i64], range: &Range<usize>| starts.get(range.clone()).unwrap_or_default().to_vec();
         Samples {
             start_timestamps: starts(&samples.start_timestamps, &float),

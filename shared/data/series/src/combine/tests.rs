@@ -39,7 +39,8 @@ fn scrapes(phase: i64, missed: &[i64]) -> Vec<(i64, f64)> {
 
 #[test]
 fn the_first_source_is_used_again_after_a_gap() {
-    let (a, b) = (scrapes(0, &[5, 6]), scrapes(4, &[]));
+    let a = scrapes(0, &[5, 6]);
+    let b = scrapes(4, &[]);
     let mut expected: Vec<(i64, f64)> = a.clone();
     // The sample at 44 s is too close to the one at 40 s: both represent the same scrape.
     expected.extend([(54, 54.0), (64, 64.0)]);
@@ -61,7 +62,8 @@ fn a_stale_marker_ends_a_series_only_if_no_other_source_continues() {
         all.push((phase + last / 10 * 10 + 10, MARKER));
         all
     };
-    let (a, b) = (with_end(0, 300), scrapes(4, &[]));
+    let a = with_end(0, 300);
+    let b = scrapes(4, &[]);
     let got = combined(&[&a, &b], false);
     assert!(got.iter().all(|(_, value)| !value.is_nan()) && got.last() == Some(&(994, 994.0)));
     // Both replicas lose the target: the later marker ends the series.
@@ -116,7 +118,8 @@ fn a_reset_while_no_source_has_samples_omits_none_of_a_stored_series() {
         let a = scrapes(0, &[]).into_iter().filter(|(t, _)| *t < 400).map(|(t, _)| (t, step(t)));
         let a = a.chain((0..50).map(|i| (400 + away + i * 10, step(340 + i * 10))));
         let b = scrapes(5, &[]).into_iter().filter(|(t, _)| *t < 410).map(|(t, _)| (t, step(t)));
-        let (a, b): (Vec<_>, Vec<_>) = (a.collect(), b.collect());
+        let a: Vec<_> = a.collect();
+        let b: Vec<_> = b.collect();
         let chunks = [chunk(&a, source("a", 0)), chunk(&b, source("b", 0))];
         let stored = combine_replicas(&chunks, DedupFunc::Fill).unwrap().chunks;
         let got = pairs(&read(stored, ""));
@@ -146,9 +149,12 @@ fn single_gaps_are_filled_like_others() {
     };
     let mut filled = 0;
     for _ in 0..2_000 {
-        let (count, missed, jitter) = (50 + random(400) as i64, 20 + random(300), 1 + random(3));
+        let count = 50 + random(400) as i64;
+        let missed = 20 + random(300);
+        let jitter = 1 + random(3);
         let mut replica = |name: &str| {
-            let (phase, delay) = (random(15) as i64, random(4) as i64);
+            let phase = random(15) as i64;
+            let delay = random(4) as i64;
             let scrapes = (0..count).filter(|_| random(missed) > 0).collect::<Vec<_>>();
             let sample = |i: i64| (phase + i * 15 + random(jitter) as i64, (phase + i * 15 - delay).max(0) as f64);
             let all: Vec<(i64, f64)> = scrapes.into_iter().map(sample).collect();
@@ -157,10 +163,12 @@ fn single_gaps_are_filled_like_others() {
         let mut chunks = [replica("a"), replica("b")].concat();
         chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
         let from = random(100) as i64 * 15_000;
-        let (range, counter) = (TimeRange::new(from, from + random(400) as i64 * 15_000), random(2) > 0);
+        let range = TimeRange::new(from, from + random(400) as i64 * 15_000);
+        let counter = random(2) > 0;
         let wanted = || chunks.iter().filter(|chunk| chunk.range().overlaps(range));
         let lists = order::lists(wanted());
-        let (mut out, mut general) = (Samples::default(), Samples::default());
+        let mut out = Samples::default();
+        let mut general = Samples::default();
         combine_chunks(&lists, counter, range, &mut out).unwrap();
         let usual = order::shortest_interval(&lists);
         let lanes = lists.iter().map(|list| list.lane(usual)).collect();
@@ -191,7 +199,8 @@ fn a_replica_fills_a_gap_at_an_end_of_the_range() {
                 all.retain(|(t, _)| (range.mint..=range.maxt).contains(&(t * 1_000)));
                 chunk(&all, source(name, 0))
             };
-            let (chunks, mut out) = ([replica("a", 0, &[40]), replica("b", 1, &[])], Samples::default());
+            let chunks = [replica("a", 0, &[40]), replica("b", 1, &[])];
+            let mut out = Samples::default();
             let mut lists = order::lists(chunks.iter());
             lists.sort_by_key(|list| list.chunks[0].mint % 10_000);
             combine_chunks(&lists, true, range, &mut out).unwrap();
@@ -234,7 +243,8 @@ fn irregular_replicas_give_the_same_samples_in_any_range() {
             let parts = parts.map(Vec::from_iter).filter(|part| !part.is_empty());
             parts.map(|part| chunk(&part, source(name, 0))).collect::<Vec<_>>()
         };
-        let (mut chunks, mut out) = ([replica("a", 0), replica("b", 17)].concat(), Samples::default());
+        let mut chunks = [replica("a", 0), replica("b", 17)].concat();
+        let mut out = Samples::default();
         chunks.sort_by_key(|chunk| chunk.mint);
         combine_chunks(&order::lists(chunks.iter()), true, range, &mut out).unwrap();
         pairs(&out)
@@ -255,7 +265,8 @@ fn the_end_of_a_short_series_is_filled_alike_in_any_range() {
     let later: Vec<_> = (0..5).map(|n| 820 + 38 * n).map(|t| (t, t as f64)).collect();
     let read = |until: i64| {
         let chunks = [chunk(&first, source("a", 0)), chunk(&second, source("b", 0)), chunk(&later, source("b", 0))];
-        let (range, mut out) = (TimeRange::new(0, until * 1_000), Samples::default());
+        let range = TimeRange::new(0, until * 1_000);
+        let mut out = Samples::default();
         combine_chunks(&order::lists(chunks.iter().filter(|one| one.mint <= range.maxt)), true, range, &mut out)
             .unwrap();
         pairs(&out)[..6].to_vec()
@@ -265,7 +276,8 @@ fn the_end_of_a_short_series_is_filled_alike_in_any_range() {
 
 #[test]
 fn chunks_that_are_not_needed_are_not_decoded() {
-    let (a, b) = (scrapes(0, &[32]), scrapes(3, &[]));
+    let a = scrapes(0, &[32]);
+    let b = scrapes(3, &[]);
     let mut chunks: Vec<_> = a.chunks(20).map(|part| chunk(part, source("a", 0))).collect();
     chunks.extend(b.chunks(20).enumerate().map(|(number, part)| {
         let mut chunk = chunk(part, source("b", 0));
@@ -302,8 +314,10 @@ fn coarse(raw: &[(i64, f64)], width: i64, source: Option<Arc<Source>>) -> AggrCh
     let of = |fold: &dyn Fn(&[f64]) -> f64| {
         Some(Chunk::encode_xor(&times, &windows.iter().map(|(_, values)| fold(values)).collect::<Vec<_>>()))
     };
-    let (mut total, mut last) = (raw[0].1, raw[0].1);
-    let (mut counter_times, mut counter) = (vec![raw[0].0 * 1_000], vec![raw[0].1]);
+    let mut total = raw[0].1;
+    let mut last = raw[0].1;
+    let mut counter_times = vec![raw[0].0 * 1_000];
+    let mut counter = vec![raw[0].1];
     for (end, values) in &windows {
         for value in values {
             total += if *value < last { *value } else { value - last };
@@ -342,11 +356,13 @@ fn totals_continue_with_the_growth_of_the_counter_at_any_resolution() {
         let got = pairs(&read(chunks, "rate"));
         assert!(got.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1), "{width}: totals must not decrease");
         for pair in got.windows(2) {
-            let (time, grown) = ((pair[1].0 - pair[0].0) as f64, pair[1].1 - pair[0].1);
+            let time = (pair[1].0 - pair[0].0) as f64;
+            let grown = pair[1].1 - pair[0].1;
             // Growth between the last scrape and the reset cannot be known.
             assert!(grown <= time * 5.0 + 310.0 && grown >= time * 5.0 - 610.0, "{width}: {pair:?}");
         }
-        let (first, last) = (got[0], got[got.len() - 1]);
+        let first = got[0];
+        let last = got[got.len() - 1];
         assert!(((last.1 - first.1) - (last.0 - first.0) as f64 * 5.0).abs() < 1_200.0, "{width}: {first:?} {last:?}");
     }
 }
@@ -500,9 +516,11 @@ fn a_series_can_change_from_floats_to_histograms() {
 
 #[test]
 fn unnamed_replicas_are_distinguished_by_their_scrape_times() {
-    let (a, b) = (scrapes(0, &[41]), scrapes(3, &[]));
+    let a = scrapes(0, &[41]);
+    let b = scrapes(3, &[]);
     let lag = |pairs: &[(i64, f64)], by: f64| pairs.iter().map(|(t, value)| (*t, value + 1e6 - by)).collect::<Vec<_>>();
-    let (a, b) = (lag(&a, 0.0), lag(&b, 9.0));
+    let a = lag(&a, 0.0);
+    let b = lag(&b, 9.0);
     let chunks = a.chunks(20).chain(b.chunks(20)).map(|part| chunk(part, None)).collect();
     let got = pairs(&read(chunks, "rate"));
     assert_eq!(got.len(), 100);

@@ -93,7 +93,8 @@ pub(super) fn smooth(lane: &mut Lane<'_>, is_mixed: bool) -> Result<(), ChunkErr
                 }
             }
             let Some((since, before)) = hold else { continue };
-            let (held, most) = (lane.columns.value(before), max_lag(lane.interval(Position { segment, at })?));
+            let held = lane.columns.value(before);
+            let most = max_lag(lane.interval(Position { segment, at })?);
             if held / 2.0 <= value && value < held && t - since <= most {
                 lane.columns.samples.values[at] = held;
                 if let Some(histogram) = lane.columns.histogram(before).map(without_hint) {

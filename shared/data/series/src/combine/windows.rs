@@ -55,7 +55,8 @@ impl<'a> Sources<'a> {
         for chunk in chunks {
             let ChunkData::Aggregated(parts) = &chunk.data else { continue };
             let Some(counts) = Counts::new(chunk, parts)? else { continue };
-            let (replica, resolution) = (replica(chunk), counts.resolution);
+            let replica = replica(chunk);
+            let resolution = counts.resolution;
             let fits = |track: &Track<'_>| {
                 (track.replica, track.resolution) == (replica, resolution)
                     && track.pieces.last().is_none_or(|last| counts.follows(last))
@@ -149,7 +150,8 @@ impl<'a> Sources<'a> {
 
     /// Returns strictly increasing timestamps for pieces, corrected as described in [`reading`](crate::reading).
     fn timestamps(&self, pieces: &[Piece]) -> Vec<i64> {
-        let (mut times, mut next) = (vec![0; pieces.len()], i64::MAX);
+        let mut times = vec![0; pieces.len()];
+        let mut next = i64::MAX;
         for (piece, t) in pieces.iter().zip(&mut times).rev() {
             let stored = if piece.track == RAW { piece.span.mint } else { piece.span.maxt };
             let moves = piece.track != RAW && !self.reading.is_counter() && window_end(stored) < next;

@@ -122,9 +122,11 @@ pub(crate) fn penalty(mut sides: [Replica<'_>; 2], counter: bool, out: &mut Samp
             from = from.max(times[run].saturating_add(1).saturating_add(penalty));
             run += 1;
         }
-        let (t, end) = (times[run - 1], side.at + run);
+        let t = times[run - 1];
+        let end = side.at + run;
         out.timestamps.extend_from_slice(&times[..run]);
-        let (values, offset) = (&side.samples.values[side.at..end], side.offset);
+        let values = &side.samples.values[side.at..end];
+        let offset = side.offset;
         match offset {
             0.0 => out.values.extend_from_slice(values),
             _ => out.values.extend(values.iter().map(|value| with_offset(*value, offset))),

@@ -82,7 +82,8 @@ fn chunks(samples: &Samples, len: usize) -> Vec<AggrChunk> {
 #[test]
 fn a_replica_that_is_not_needed_is_not_decoded() {
     let replica = |phase: i64| samples(&(0..60).map(|i| (i * 15_000 + phase, i as f64)).collect::<Vec<_>>());
-    let (a, mut b) = (chunks(&replica(0), 20), chunks(&replica(3_000), 20));
+    let a = chunks(&replica(0), 20);
+    let mut b = chunks(&replica(3_000), 20);
     for chunk in &mut b[1..] {
         chunk.data =
             ChunkData::Raw(Chunk { encoding: farview_tsdb::Encoding::Xor, data: bytes::Bytes::from_static(b"?") });
@@ -97,7 +98,8 @@ fn a_replica_that_is_not_needed_is_not_decoded() {
 fn arb_replica() -> impl Strategy<Value = Samples> {
     let step = prop_oneof![8 => 14_900i64..15_100, 1 => 15_000i64..300_000, 1 => 1i64..8_000];
     (0i64..20_000, proptest::collection::vec((step, 0i64..5), 0..60)).prop_map(|(start, steps)| {
-        let (mut t, mut value) = (start, 0.0);
+        let mut t = start;
+        let mut value = 0.0;
         let mut out = Samples::default();
         for (step, increment) in steps {
             t += step;

@@ -39,7 +39,8 @@ pub(super) fn raw(
         let (times, later) = rest.split_at(run.len());
         rest = later;
         for batch in batches(times, resolution) {
-            let (times, run) = (&times[batch.clone()], &run[batch]);
+            let times = &times[batch.clone()];
+            let run = &run[batch];
             let windows: Vec<(i64, Range<usize>)> = windows(times, resolution).collect();
             let ends: Vec<i64> = windows.iter().map(|(end, _)| *end).collect();
             let counts: Vec<f64> = windows.iter().map(|(_, range)| range.len() as f64).collect();
@@ -139,7 +140,9 @@ fn counter<'a>(
     samples: impl Iterator<Item = (i64, &'a Arc<FloatHistogram>)>,
     resolution: i64,
 ) -> Result<Chunk, ChunkError> {
-    let (mut total, mut totals, mut times) = (CounterTotal::default(), Vec::new(), Vec::new());
+    let mut total = CounterTotal::default();
+    let mut totals = Vec::new();
+    let mut times = Vec::new();
     for (t, histogram) in samples {
         if let Some(sum) = total.add(t, Arc::clone(histogram)) {
             times.push(t);
@@ -149,7 +152,8 @@ fn counter<'a>(
     let (Some(first), Some(last)) = (totals.first(), total.last()) else {
         return Err(ChunkError::Malformed { offset: 0, reason: "a counter of histograms has no samples" });
     };
-    let (mut ends, mut histograms) = (vec![times[0]], vec![FloatHistogram::clone(first)]);
+    let mut ends = vec![times[0]];
+    let mut histograms = vec![FloatHistogram::clone(first)];
     for (end, range) in windows(&times, resolution).filter(|(end, _)| *end > times[0]) {
         ends.push(end);
         histograms.push(FloatHistogram::clone(&totals[range.end - 1]));

@@ -29,7 +29,9 @@ impl<'a> IndexLabels<'a> {
     pub fn new(symbols: &'a Symbols, added: &Labels, expected: usize) -> Self {
         let mut sets = LabelSets::default();
         let added = added.iter().map(|label| sets.texts.push(label)).collect();
-        let (cached, current, names) = (vec![None; CACHED_LABELS], Vec::new(), Vec::new());
+        let cached = vec![None; CACHED_LABELS];
+        let current = Vec::new();
+        let names = Vec::new();
         Self { symbols, sets, expected, cached, added, current, previous: LabelRefs::default(), names }
     }
 
@@ -48,7 +50,8 @@ impl<'a> IndexLabels<'a> {
             let number = self.number(label, None)?;
             self.current.push(number);
         }
-        let (texts, current) = (&self.sets.texts, &mut self.current);
+        let texts = &self.sets.texts;
+        let current = &mut self.current;
         let count = current.len();
         let is_sorted = current[self.added.len()..].is_sorted_by(|a, b| texts.name(*a) < texts.name(*b));
         current.sort_by_key(|label| texts.name(*label));

@@ -44,7 +44,8 @@ impl Input {
     fn read(&mut self, dictionary: &mut Dictionary, spare: &mut Vec<Entry>) -> Option<Entry> {
         let count = self.counts.next()?;
         let mut entry = spare.pop().unwrap_or_default();
-        let (own, numbers) = (self.sets.numbers(self.at), &mut self.numbers[..]);
+        let own = self.sets.numbers(self.at);
+        let numbers = &mut self.numbers[..];
         entry.labels.resize(own.len(), 0);
         for (label, own) in entry.labels.iter_mut().zip(own) {
             let number = &mut numbers[*own as usize];
@@ -133,7 +134,8 @@ impl NumberedMerge {
 
     /// Finds the next series of an input, or records that the input needs another batch.
     fn advance(&mut self, index: usize) {
-        let (input, dictionary) = (&mut self.inputs[index], &mut self.dictionary);
+        let input = &mut self.inputs[index];
+        let dictionary = &mut self.dictionary;
         loop {
             if input.next.is_none() {
                 input.next = input.read(dictionary, &mut self.spare);

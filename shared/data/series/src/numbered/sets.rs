@@ -152,7 +152,9 @@ pub struct Batch {
 impl Batch {
     /// Creates a batch from series with texts.
     pub fn of(series: Vec<ChunkSeries>) -> Self {
-        let (mut sets, mut counts, mut chunks) = (LabelSets::default(), Vec::with_capacity(series.len()), Vec::new());
+        let mut sets = LabelSets::default();
+        let mut counts = Vec::with_capacity(series.len());
+        let mut chunks = Vec::new();
         for one in series {
             sets.push(&one.labels);
             counts.push(one.chunks.len());

@@ -17,7 +17,8 @@ fn series(labels: Labels, input: usize) -> ChunkSeries {
 /// Returns the merged series, and the inputs that were out of order.
 fn merged(inputs: &[Vec<ChunkSeries>], size: usize, kept: Option<&[&str]>) -> (Vec<ChunkSeries>, Vec<usize>) {
     let kept = kept.map(|names| names.iter().map(|name| (*name).to_owned()).collect::<Arc<[String]>>());
-    let (mut merge, mut all) = (NumberedMerge::new(inputs.len(), kept), Vec::new());
+    let mut merge = NumberedMerge::new(inputs.len(), kept);
+    let mut all = Vec::new();
     let mut batches: Vec<_> = inputs.iter().map(|input| input.chunks(size)).collect();
     while !merge.is_done() {
         match merge.needs() {

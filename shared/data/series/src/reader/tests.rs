@@ -41,7 +41,8 @@ fn the_last_window_of_a_chunk_has_the_timestamp_of_its_end() {
     let chunk = |times: &[i64]| {
         let counts = Some(Chunk::encode_xor(times, &vec![5.0; times.len()]));
         let data = Aggregated { count: counts.clone(), sum: counts, ..Aggregated::default() };
-        let (mint, maxt) = (times[0], times[times.len() - 1]);
+        let mint = times[0];
+        let maxt = times[times.len() - 1];
         AggrChunk { mint, maxt, data: ChunkData::Aggregated(Box::new(data)), source: None }
     };
     // The last raw sample of the second window is at 540 s.
@@ -72,7 +73,9 @@ proptest! {
         (split, is_hourly) in (0..900usize, any::<bool>()),
         (from, length) in (0..30_000_000i64, 0..90_000_000i64),
     ) {
-        let (mut parts, mut t, mut value) = ([Samples::default(), Samples::default()], 0, 0.0);
+        let mut parts = [Samples::default(), Samples::default()];
+        let mut t = 0;
+        let mut value = 0.0;
         for (at, (distance, growth)) in scrapes.into_iter().enumerate() {
             (t, value) = (t + distance, if growth < 0 { 0.0 } else { value + f64::from(growth) });
             parts[usize::from(at >= split)].push(t, if growth == 39 { f64::NAN } else { value });
@@ -85,8 +88,10 @@ proptest! {
         };
         let chunks: Vec<_> = parts.iter().flat_map(downsampled).map(|chunk| AggrChunk { source: source.clone(), ..chunk }).collect();
         for func in ["", "rate", "resets", "count_over_time", "min_over_time", "sum_over_time"] {
-            let (reader, range) = (SeriesReader::new(func, DedupFunc::Fill), TimeRange::new(from, from + length));
-            let (mut found, mut expected) = (Samples::default(), Samples::default());
+            let reader = SeriesReader::new(func, DedupFunc::Fill);
+            let range = TimeRange::new(from, from + length);
+            let mut found = Samples::default();
+            let mut expected = Samples::default();
             reader.read(&chunks, range, &mut found).unwrap();
             reader.read_windows(&chunks, range, &mut expected).unwrap();
             prop_assert_eq!(format!("{found:?}"), format!("{expected:?}"), "{}", func);

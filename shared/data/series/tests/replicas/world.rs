@@ -80,7 +80,8 @@ impl Counter {
     /// Returns the true growth between two points in time.
     pub(crate) fn growth(&self, from: f64, to: f64) -> f64 {
         let downtimes = self.downtimes.iter().map(|(begin, end)| {
-            let (begin, end) = ((*begin as f64).clamp(from, to), (*end as f64).clamp(from, to));
+            let begin = (*begin as f64).clamp(from, to);
+            let end = (*end as f64).clamp(from, to);
             self.grown(end) - self.grown(begin)
         });
         self.grown(to) - self.grown(from) - downtimes.sum::<f64>()
@@ -129,7 +130,8 @@ impl Replica {
     /// Returns the samples as chunks, split like Prometheus does.
     pub(crate) fn chunks(&self, first: usize, source: Option<&Arc<Source>>) -> Vec<AggrChunk> {
         let mut chunks = Vec::new();
-        let (mut rest, mut most) = (&self.samples[..], first);
+        let mut rest = &self.samples[..];
+        let mut most = first;
         while let Some((begin, _)) = rest.first() {
             let day = begin / 7_200_000;
             let len = rest.iter().take(most).take_while(|(t, _)| t / 7_200_000 == day).count();

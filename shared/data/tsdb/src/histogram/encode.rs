@@ -105,7 +105,8 @@ fn step(before: &FloatHistogram, next: &FloatHistogram) -> Step {
     }
     let gauge = next.counter_reset_hint == CounterResetHint::Gauge;
     let custom = |h: &FloatHistogram| h.custom_values.iter().flat_map(|v| v.iter().map(|v| v.to_bits())).collect();
-    let (custom_before, custom_next): (Vec<u64>, Vec<u64>) = (custom(before), custom(next));
+    let custom_before: Vec<u64> = custom(before);
+    let custom_next: Vec<u64> = custom(next);
     if gauge != (before.counter_reset_hint == CounterResetHint::Gauge)
         || before.schema != next.schema
         || before.zero_threshold.to_bits() != next.zero_threshold.to_bits()

@@ -39,10 +39,13 @@ pub(crate) struct FloatCounts {
 
 impl Counts for FloatCounts {
     fn first(bits: &mut BitReader<'_>, positive: usize, negative: usize) -> Result<Self, EndOfData> {
-        let (count, zero_count, sum) = (Xored::first(bits)?, Xored::first(bits)?, Xored::first(bits)?);
+        let count = Xored::first(bits)?;
+        let zero_count = Xored::first(bits)?;
+        let sum = Xored::first(bits)?;
         let mut buckets =
             |count: usize| -> Result<Vec<Xored>, EndOfData> { (0..count).map(|_| Xored::first(bits)).collect() };
-        let (positive, negative) = (buckets(positive)?, buckets(negative)?);
+        let positive = buckets(positive)?;
+        let negative = buckets(negative)?;
         Ok(Self { count, zero_count, sum, positive, negative })
     }
 

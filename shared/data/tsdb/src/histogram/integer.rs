@@ -51,7 +51,8 @@ impl Counts for IntegerCounts {
         let mut buckets = |count: usize| -> Result<Vec<Counter>, EndOfData> {
             (0..count).map(|_| varbit::read_int(bits).map(Counter::first)).collect()
         };
-        let (positive, negative) = (buckets(positive)?, buckets(negative)?);
+        let positive = buckets(positive)?;
+        let negative = buckets(negative)?;
         Ok(Self { count, zero_count, sum, window: Window::default(), positive, negative })
     }
 
@@ -63,7 +64,8 @@ impl Counts for IntegerCounts {
             return Ok(());
         }
         // A copy of the reader stays in registers.
-        let (mut reader, sides) = (*bits, [&mut self.positive[..], &mut self.negative[..]]);
+        let mut reader = *bits;
+        let sides = [&mut self.positive[..], &mut self.negative[..]];
         let result;
         (*bits, result) = vectorized(
             #[inline(always)]

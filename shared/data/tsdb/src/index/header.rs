@@ -84,7 +84,8 @@ impl IndexHeader {
             );
         };
         let mut cursor = Cursor::new(Section::IndexHeader, &file, toc);
-        let (symbols_at, table_at) = (cursor.u64()?, cursor.u64()?);
+        let symbols_at = cursor.u64()?;
+        let table_at = cursor.u64()?;
         cursor.checksum_of(&file[toc..toc + TOC_LEN - 4])?;
         if symbols_at != HEAD_LEN as u64 || table_at < symbols_at || table_at > toc as u64 {
             let fault = FormatFault::Malformed("the positions of the sections are not valid");

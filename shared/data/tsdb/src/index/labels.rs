@@ -48,7 +48,9 @@ impl LabelRefs {
     /// Replaces the labels by the next `count` ones of the cursor.
     #[inline(always)]
     pub(super) fn read(&mut self, cursor: &mut Cursor<'_>, count: usize) -> Result<(), FormatError> {
-        let (bytes, mut len, mut left) = ({ *cursor }.take(cursor.left())?, 0, 2 * count);
+        let bytes = { *cursor }.take(cursor.left())?;
+        let mut len = 0;
+        let mut left = 2 * count;
         for word in bytes.as_chunks().0 {
             let numbers = sum_of_bytes(ends(u64::from_le_bytes(*word)));
             if numbers >= left {
@@ -92,7 +94,8 @@ fn changes(mut old: &[u8], mut new: &[u8], mut each: impl FnMut(usize, u32) -> b
         let mut words = old.as_chunks().0.iter().zip(new.as_chunks().0).enumerate();
         let same = loop {
             let Some((at, (a, b))) = words.next() else { return true };
-            let (a, b) = (u64::from_le_bytes(*a), u64::from_le_bytes(*b));
+            let a = u64::from_le_bytes(*a);
+            let b = u64::from_le_bytes(*b);
             if a != b {
                 let bytes = (a ^ b).trailing_zeros() as usize / 8;
                 numbers += sum_of_bytes(ends(a) & !(u64::MAX << (8 * bytes)));
@@ -118,7 +121,8 @@ mod tests {
     use proptest::prelude::*;
 
     fn read(labels: &[(u64, u64)], after: &[u8]) -> LabelRefs {
-        let (mut bytes, mut refs) = (Vec::new(), LabelRefs::default());
+        let mut bytes = Vec::new();
+        let mut refs = LabelRefs::default();
         labels.iter().flat_map(|(name, value)| [name, value]).for_each(|number| put_uvarint(&mut bytes, *number));
         if let Some((_, cut)) = bytes.split_last() {
             assert!(refs.read(&mut Cursor::new(Section::Series, cut, 0), labels.len()).is_err());
@@ -151,7 +155,9 @@ mod tests {
                 }
             }
             let limit = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
-            let (mut refs, next, mut found) = (read(&old, &[]), read(&new, &after), Vec::new());
+            let mut refs = read(&old, &[]);
+            let next = read(&new, &after);
+            let mut found = Vec::new();
             prop_assert!(next.iter().eq(new.iter().map(|label| (limit(label.0), limit(label.1)))));
             let has_same_names = refs.change_to(&next, |at, value| {
                 found.push((at, value));

@@ -173,7 +173,8 @@ mod tests {
         for (m, n) in [(1, 1), (2, 3), (7, 2), (50, 1), (1, 63)] {
             let a: BTreeSet<u32> = (0..400).filter(|i| i % m == 0).collect();
             let b: BTreeSet<u32> = (0..300).filter(|i| i % n == 1 % n).collect();
-            let (x, y) = (refs(a.clone()), refs(b.clone()));
+            let x = refs(a.clone());
+            let y = refs(b.clone());
             assert_eq!(intersect(&x, &y), refs(a.intersection(&b).copied()));
             assert_eq!(without(&x, &y), refs(a.difference(&b).copied()));
             assert_eq!(union(x.iter().chain(&y).copied()), refs(a.union(&b).copied()));

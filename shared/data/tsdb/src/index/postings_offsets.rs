@@ -61,7 +61,8 @@ fn raw_entry(section: &[u8], at: usize) -> Result<RawEntry<'_>, FormatError> {
     if cursor.uvarint()? != 2 {
         return Err(FormatError::malformed(Section::PostingsOffsets, at, "an entry does not have two keys"));
     }
-    let (name, value) = (cursor.prefixed()?, cursor.prefixed()?);
+    let name = cursor.prefixed()?;
+    let value = cursor.prefixed()?;
     Ok(RawEntry { name, value, offset: cursor.uvarint()?, next: cursor.at() })
 }
 
@@ -91,7 +92,8 @@ impl PostingsOffsets {
     fn sample(&mut self) -> Result<bool, FormatError> {
         let section = self.section.clone();
         let mut before: Option<RawEntry<'_>> = None;
-        let (mut at, mut sorted) = (FIRST_ENTRY, true);
+        let mut at = FIRST_ENTRY;
+        let mut sorted = true;
         for _ in 0..self.count {
             let entry = raw_entry(&section, at)?;
             if std::str::from_utf8(entry.name).is_err() || std::str::from_utf8(entry.value).is_err() {
@@ -126,7 +128,8 @@ impl PostingsOffsets {
     /// Records the position of every entry, sorted by name and value.
     fn sort(&mut self) -> Result<(), FormatError> {
         let section = self.section.clone();
-        let (mut at, mut all) = (FIRST_ENTRY, Vec::with_capacity(self.count as usize));
+        let mut at = FIRST_ENTRY;
+        let mut all = Vec::with_capacity(self.count as usize);
         for _ in 0..self.count {
             let entry = raw_entry(&section, at)?;
             all.push((entry.name, entry.value, at));

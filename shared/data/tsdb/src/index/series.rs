@@ -99,7 +99,8 @@ pub fn decode(bytes: &[u8], range: TimeRange, out: &mut SeriesEntry) -> Result<u
 
 fn chunks(cursor: &mut Cursor<'_>, range: TimeRange, out: &mut Vec<ChunkMeta>) -> Result<(), FormatError> {
     let count = bounded(cursor, 3, "there are more chunks than the series can hold")?;
-    let (mut end, mut reference) = (0i64, 0u64);
+    let mut end = 0i64;
+    let mut reference = 0u64;
     for i in 0..count {
         let mint = if i == 0 { cursor.varint()? } else { end.wrapping_add_unsigned(cursor.uvarint()?) };
         let maxt = mint.wrapping_add_unsigned(cursor.uvarint()?);

@@ -260,7 +260,8 @@ impl<W: Write, B: Scratch> IndexWriter<W, B> {
         let offset = self.out.put_list(series, pieces(&self.all))?;
         self.table.add(table_entry(&mut self.entry, (&[0], &[0]), offset))?;
         let mut postings = BTreeMap::from_iter(std::mem::take(&mut self.postings)).into_iter().peekable();
-        let (mut count, mut name) = (1, (None, Cow::default()));
+        let mut count = 1;
+        let mut name = (None, Cow::default());
         let next = |runs: &[Run<R>], last: Option<(u32, u32)>| runs.iter().filter_map(Run::next).chain(last).min();
         while let Some(label) = next(&runs, postings.peek().map(|(label, _)| *label)) {
             let last = postings.next_if(|(last, _)| *last == label).map(|(_, refs)| refs).unwrap_or_default();

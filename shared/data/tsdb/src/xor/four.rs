@@ -50,7 +50,9 @@ struct Lanes {
 /// Appends the samples in `range` of up to four chunks. Returns `None` and appends nothing if they must be decoded one by one, or if that
 /// is faster.
 pub(crate) fn decode(chunks: &[&[u8]], range: TimeRange, times: &mut Vec<i64>, values: &mut Vec<f64>) -> Option<()> {
-    let (mut lanes, mut longest, mut work) = (Lanes::default(), 0, 0);
+    let mut lanes = Lanes::default();
+    let mut longest = 0;
+    let mut work = 0;
     for (lane, data) in chunks.iter().enumerate() {
         let count = sample_count(Encoding::Xor, data).ok().filter(|count| (1..=MAX_SAMPLES).contains(count))?;
         (lanes.count[lane], longest) = (count as i64, longest.max(count));
@@ -108,29 +110,38 @@ fearless_simd::kernel!(
         let lengths = table([0, 0, 0, 0, 0, 0, 0, 0, 15, 15, 15, 15, 19, 19, 23, 0]);
         let widths = table([0, 0, 0, 0, 0, 0, 0, 0, 14, 14, 14, 14, 17, 17, 20, 0]);
 
-        let (mut t, mut value, mut delta) = (vector(rows[1][0]), vector(rows[1][1]), vector(lanes.delta));
-        let (mut at, mut leading, mut unused) = (vector(lanes.at), vector(lanes.leading), vector(lanes.unused));
+        let mut t = vector(rows[1][0]);
+        let mut value = vector(rows[1][1]);
+        let mut delta = vector(lanes.delta);
+        let mut at = vector(lanes.at);
+        let mut leading = vector(lanes.leading);
+        let mut unused = vector(lanes.unused);
         // A lane is negative after a fault.
-        let (mut faults, mut remaining) = (all(0), sub(vector(lanes.count), all(2)));
+        let mut faults = all(0);
+        let mut remaining = sub(vector(lanes.count), all(2));
         for row in &mut rows[2..] {
             let [a, b, c, d] = numbers(right(at, all(3)));
-            let (even, odd) = (join(load(c), load(a)), join(load(d), load(b)));
+            let even = join(load(c), load(a));
+            let odd = join(load(d), load(b));
             let first = shuffle(first_words(even, odd), big_endian);
             let second = shuffle(second_words(even, odd), big_endian);
             let skipped = and(at, all(7));
             let word = left(first, skipped);
 
             let prefix = right(word, all(60));
-            let (length, modulus) = (shuffle(lengths, prefix), left(all(1), shuffle(widths, prefix)));
+            let length = shuffle(lengths, prefix);
+            let modulus = left(all(1), shuffle(widths, prefix));
             let change = and(right(word, sub(all(63), length)), sub(modulus, all(1)));
             delta = add(delta, sub(change, and(is_greater(change, right(modulus, all(1))), modulus)));
             t = add(t, delta);
 
             let word = left(add(word, word), length);
-            let (differs, has_window) = (is_greater(all(0), word), is_greater(all(0), and(word, add(word, word))));
+            let differs = is_greater(all(0), word);
+            let has_window = is_greater(all(0), and(word, add(word, word)));
             leading = blend(leading, and(right(word, all(57)), all(31)), has_window);
             unused = blend(unused, and(sub(all(0), right(word, all(51))), all(63)), has_window);
-            let (header, trailing) = (add(add(length, all(2)), and(has_window, all(11))), sub(unused, leading));
+            let header = add(add(length, all(2)), and(has_window, all(11)));
+            let trailing = sub(unused, leading);
             let start = add(add(skipped, all(1)), header);
             let bits = or(left(first, start), right(second, sub(all(64), start)));
             value = xor(value, and(left(right(bits, unused), trailing), differs));
@@ -154,7 +165,8 @@ mod tests {
         let times = Vec::from_iter((0..120).filter(|n| n % 50 != 9).map(|n| n * 60_000 + n % 7 / 6));
         let mut values = Vec::from_iter(times.iter().map(|t| (t / 200_000) as f64 / 3.0));
         values[times.len() - 1] = f64::from_bits(farview_model::STALE_NAN_BITS);
-        let (chunk, mut found) = (crate::xor::encode(&times, &values), Vec::new());
+        let chunk = crate::xor::encode(&times, &values);
+        let mut found = Vec::new();
         let decoded = decode(&[&chunk[..]; 3], TimeRange::ALL, &mut found, &mut Vec::new());
         assert_eq!(decoded.map(|()| found), Level::new().as_avx2().map(|_| times.repeat(3)));
     }

@@ -91,7 +91,8 @@ fn histogram(sample: &Value) -> FloatHistogram {
 fn samples(line: &Value) -> Samples {
     let mut samples = Samples::default();
     for sample in line["samples"].as_array().unwrap() {
-        let (t, start) = (sample["t"].as_i64().unwrap(), sample["st"].as_i64().unwrap());
+        let t = sample["t"].as_i64().unwrap();
+        let start = sample["st"].as_i64().unwrap();
         match &sample["v"] {
             Value::Null => samples.push_histogram_with_start(t, Arc::new(histogram(sample)), start),
             value => samples.push_with_start(t, number(value), start),

@@ -47,7 +47,8 @@ struct World {
 impl World {
     /// Counters grow by up to two per second.
     fn points(&self) -> Vec<(i64, f64)> {
-        let (mut points, mut counter) = (Vec::new(), 1e6);
+        let mut points = Vec::new();
+        let mut counter = 1e6;
         for (t, _) in steady(self.interval, 7_000) {
             let noise = (t / 1_000).pow(2) % 1_009;
             let event = self.events.iter().find(|(_, at, duration)| (*at..at + duration).contains(&t));
@@ -70,7 +71,8 @@ impl World {
 
     /// Returns the series as raw samples, and in its blocks.
     fn stored(&self) -> (Stored, Stored) {
-        let (points, new) = (self.points(), || Stored::new(self.kind == Kind::Histogram));
+        let points = self.points();
+        let new = || Stored::new(self.kind == Kind::Histogram);
         let recent = &points[points.partition_point(|(t, _)| *t < self.sidecar)..];
         (new().with("a", 0, &points), new().with_blocks("a", &self.blocks, &points).with("a", 0, recent))
     }
@@ -99,7 +101,8 @@ fn is_near(a: Option<f64>, b: Option<f64>, tolerance: f64) -> bool {
 
 /// Fails unless both series give a similar result.
 fn compare(raw: &Stored, coarse: &Stored, query: &str, t: i64, tolerance: f64) -> Result<(), TestCaseError> {
-    let (found, expected) = (coarse.value(query, t), raw.value(query, t));
+    let found = coarse.value(query, t);
+    let expected = raw.value(query, t);
     prop_assert!(is_near(found, expected, tolerance), "{query} at {t}: {found:?}, expected {expected:?} ± {tolerance}");
     Ok(())
 }
@@ -112,7 +115,8 @@ proptest! {
     fn aggregates_over_whole_hours_are_exact(world in world(ALL), end in 1..=30i64, hours in 1..30i64) {
         let (raw, coarse) = world.stored();
         for function in EXACT {
-            let (query, t) = (format!("{function}_over_time(x[{hours}h])"), end * HOUR - 1);
+            let query = format!("{function}_over_time(x[{hours}h])");
+            let t = end * HOUR - 1;
             // The first samples of the sidecar can be exactly as many as their window lacks.
             let is_estimate = || world.sidecar < t && coarse.ask(&query, t).infos.iter().any(|info| info.contains("estimate"));
             compare(&raw, &coarse, &query, t, 1e-9).or_else(|error| if is_estimate() { Ok(()) } else { Err(error) })?;
@@ -140,7 +144,8 @@ proptest! {
         let numbers: Vec<_> = world.points().into_iter().filter(|(_, value)| !value.is_nan()).collect();
         let raw = Stored::new(coarse.has_histograms).with("a", 0, &numbers);
         let query = format!("increase(x[{minutes}m])");
-        let (found, expected) = (coarse.value(&query, t), raw.value(&query, t));
+        let found = coarse.value(&query, t);
+        let expected = raw.value(&query, t);
         let tolerance = (4 * (coarsest(&world.blocks) + 2 * world.interval) / 1_000) as f64;
         let has_raw_nan = coarse.value(&format!("sum_over_time(x[{minutes}m])"), t).is_some_and(f64::is_nan)
             && is_near(found, world.stored().0.value(&query, t), 0.0);
@@ -206,13 +211,15 @@ proptest! {
         (from, duration) in (0..END, 0..5 * HOUR),
         end in 8..29i64,
     ) {
-        let (mut a, b) = (steady(interval, 7_000), steady(interval, phase * 1_000));
+        let mut a = steady(interval, 7_000);
+        let b = steady(interval, phase * 1_000);
         a.retain(|(t, _)| !(from..from + duration).contains(t));
         let raw = Stored::default().with("a", 0, &a).with("b", 0, &b);
         let coarse = Stored::default().with_blocks("a", &blocks[0], &a).with_blocks("b", &blocks[1], &b);
         // Each change of the replica can cost or add a sample.
         let changes = 3 + blocks.iter().map(|own| 6 * HOUR / own.iter().min().unwrap().0).sum::<i64>();
-        let (t, scrape) = (end * HOUR - 1, (interval / 1_000) as f64);
+        let t = end * HOUR - 1;
+        let scrape = (interval / 1_000) as f64;
         compare(&raw, &coarse, "count_over_time(x[6h])", t, changes as f64)?;
         compare(&raw, &coarse, "min_over_time(x[6h])", t, 2.0 * scrape)?;
         compare(&raw, &coarse, "increase(x[6h])", t, changes as f64 * scrape)?;
@@ -225,7 +232,8 @@ proptest! {
         is_repeated: bool,
     ) {
         let mut points = steady(MINUTE, 7_000);
-        let (raw, late) = (Stored::default().with("a", 0, &points), points[from..from + count].to_vec());
+        let raw = Stored::default().with("a", 0, &points);
+        let late = points[from..from + count].to_vec();
         if !is_repeated {
             points.drain(from..from + count);
         }
@@ -241,7 +249,9 @@ proptest! {
 #[test]
 fn the_last_window_before_raw_data_is_kept_with_replicas() {
     for (resolution, lacks_starts) in [(5 * MINUTE, false), (HOUR, false), (5 * MINUTE, true), (HOUR, true)] {
-        let (a, b, blocks) = (steady(MINUTE, 7_000), steady(MINUTE, 20_000), [(26 * HOUR, resolution), (END, 0)]);
+        let a = steady(MINUTE, 7_000);
+        let b = steady(MINUTE, 20_000);
+        let blocks = [(26 * HOUR, resolution), (END, 0)];
         let raw = Stored::default().with("a", 0, &a);
         let coarse =
             Stored { lacks_starts, ..Stored::default() }.with_blocks("a", &blocks, &a).with_blocks("b", &blocks, &b);
@@ -313,7 +323,8 @@ fn late_samples_are_named_beside_data_of_several_replicas() {
 fn late_samples_are_added_or_named_beside_a_block_without_a_source() {
     let all = steady(MINUTE, 7_000);
     let every_second = |points: &[(i64, f64)]| points.iter().copied().step_by(2).collect::<Vec<_>>();
-    let (query, mut silent) = ("count_over_time(x[2h])", Vec::new());
+    let query = "count_over_time(x[2h])";
+    let mut silent = Vec::new();
     let mut check = |(replica, points), (late_replica, late), expected| {
         for resolution in [0, 5 * MINUTE, HOUR] {
             let stored = Stored::default().with(replica, HOUR, points).with(late_replica, resolution, late);
@@ -328,7 +339,8 @@ fn late_samples_are_added_or_named_beside_a_block_without_a_source() {
         check((replicas.0, &with_gap), (replicas.1, &all[610..630]), 120.0);
     }
     // All windows look complete.
-    let (half, late) = (every_second(&all), every_second(&all[611..630]));
+    let half = every_second(&all);
+    let late = every_second(&all[611..630]);
     check((UNKNOWN, &half), ("", &late), 70.0);
     assert_eq!(silent, []);
 }
@@ -382,7 +394,8 @@ fn a_gauge_within_an_hour_is_the_average_of_that_hour() {
 #[test]
 fn rates_over_six_windows_follow_the_traffic_of_a_day() {
     // The rate is between 0.2 and 1.8.
-    let (day, scrapes) = (std::f64::consts::TAU / 86_400.0, steady(MINUTE, 7_000));
+    let day = std::f64::consts::TAU / 86_400.0;
+    let scrapes = steady(MINUTE, 7_000);
     let points: Vec<_> = scrapes.into_iter().map(|(t, n)| (t, n + 0.8 * (t as f64 / 1e3 * day).sin() / day)).collect();
     for (blocks, has_histograms) in
         [([(END, HOUR); 2], false), ([(END, HOUR); 2], true), ([(15 * HOUR, HOUR), (END, 0)], false)]

@@ -45,8 +45,8 @@ impl Stored {
         let mut samples = Samples::default();
         for (t, value) in points.iter().copied() {
             if self.has_histograms {
-                let (count, positive_spans) =
-                    (if value.is_nan() { 0.0 } else { value }, vec![Span { offset: 0, length: 1 }]);
+                let count = if value.is_nan() { 0.0 } else { value };
+                let positive_spans = vec![Span { offset: 0, length: 1 }];
                 let histogram = FloatHistogram {
                     count,
                     sum: value,
@@ -99,7 +99,8 @@ impl Stored {
 
 impl Queryable for Stored {
     fn select(&self, select: &Select) -> Result<Box<dyn SeriesStream>, SourceError> {
-        let (reader, range) = (SeriesReader::new(&select.func, DedupFunc::Fill), whole_windows(select.range, HOUR));
+        let reader = SeriesReader::new(&select.func, DedupFunc::Fill);
+        let range = whole_windows(select.range, HOUR);
         let mut chunks: Vec<_> = self.chunks.iter().filter(|chunk| chunk.range().overlaps(range)).cloned().collect();
         for chunk in chunks.iter_mut().filter(|_| !reader.reading.aggregates().contains(&Aggregate::Counter)) {
             match &mut chunk.data {

@@ -87,7 +87,8 @@ impl Operator for WithNumber<'_> {
 
 impl WithNumber<'_> {
     fn apply_floats(&self, column: &mut Column, numbers: &[f64]) {
-        let (op, left) = (self.binary.op, self.scalar_left);
+        let op = self.binary.op;
+        let left = self.scalar_left;
         if op.is_comparison() && !self.binary.return_bool {
             for (k, number) in numbers.iter().enumerate() {
                 let value = column.values[k];
@@ -108,7 +109,8 @@ impl WithNumber<'_> {
         let steps: Vec<usize> = column.present.iter().collect();
         for k in steps {
             let Some(sample) = column.point(k) else { continue };
-            let (vector, number) = (Operand::of(&sample), Operand::Float(numbers[k]));
+            let vector = Operand::of(&sample);
+            let number = Operand::Float(numbers[k]);
             let (x, y) = if self.scalar_left { (number, vector) } else { (vector, number) };
             let mut note = |note: crate::annotations::Note<'_>| {
                 // Prometheus drops warnings here but keeps infos.

@@ -214,7 +214,8 @@ impl<'c> Groups<'c> {
                         copy.extend_from_slice(buckets);
                         let found = bucket_quantile(quantiles.q[k], &mut copy);
                         if let Some(repair) = found.repair {
-                            let (time, name) = (grid.at(k), name.to_owned());
+                            let time = grid.at(k);
+                            let name = name.to_owned();
                             run.annotations.raise(Raised { time, span, name, repair, samples: 1 });
                         }
                         quantiles.at(k, &base).set(k, found.value);

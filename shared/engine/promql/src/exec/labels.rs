@@ -220,7 +220,9 @@ fn relabelled<'a>(op: Op<'a>, to_name: bool, relabel: impl Fn(&Labels) -> Option
 
 /// Builds `label_replace(v, dst, replacement, src, regex)`.
 pub(super) fn replace<'a>(run: &Run<'_>, call: &'a Call, grid: Grid, enclosing: &Enclosing) -> Result<Op<'a>, Error> {
-    let (replacement, src, pattern) = (string(call, 2)?, any_name(call, 3)?, string(call, 4)?);
+    let replacement = string(call, 2)?;
+    let src = any_name(call, 3)?;
+    let pattern = string(call, 4)?;
     let regex = farview_model::pattern::compile(pattern)
         .map_err(|_| Error::Execution(format!("invalid regular expression in label_replace(): {pattern}")))?;
     let dst = label_name(call, 1, "destination")?;
@@ -236,7 +238,8 @@ pub(super) fn replace<'a>(run: &Run<'_>, call: &'a Call, grid: Grid, enclosing: 
 
 /// Builds `label_join(v, dst, separator, src…)`.
 pub(super) fn join<'a>(run: &Run<'_>, call: &'a Call, grid: Grid, enclosing: &Enclosing) -> Result<Op<'a>, Error> {
-    let (dst, separator) = (label_name(call, 1, "destination")?, string(call, 2)?);
+    let dst = label_name(call, 1, "destination")?;
+    let separator = string(call, 2)?;
     let sources = (3..call.args.len()).map(|i| label_name(call, i, "source"));
     let sources: Vec<&str> = sources.collect::<Result<_, _>>()?;
     let op = build(run, &call.args[0], grid, enclosing)?;
@@ -258,7 +261,8 @@ pub(super) fn sort(op: Op<'_>, descending: bool) -> Op<'_> {
             return Ok(columns);
         }
         columns.sort_by(|a, b| {
-            let (x, y) = (a.values[0], b.values[0]);
+            let x = a.values[0];
+            let y = b.values[0];
             let by_value = x.partial_cmp(&y).map_or(Ordering::Equal, |o| if descending { o.reverse() } else { o });
             x.is_nan().cmp(&y.is_nan()).then(by_value)
         });
@@ -285,15 +289,18 @@ pub(super) fn sort_by_label<'a>(run: &Run<'_>, call: &'a Call, grid: Grid) -> Re
 
 /// Compares strings in natural order, in which numbers are compared by value.
 fn natural(a: &str, b: &str) -> Ordering {
-    let (mut a, mut b) = (a, b);
+    let mut a = a;
+    let mut b = b;
     loop {
-        let (x, y) = (chunk(&mut a), chunk(&mut b));
+        let x = chunk(&mut a);
+        let y = chunk(&mut b);
         if x.is_empty() || y.is_empty() {
             return x.len().cmp(&y.len());
         }
         let numbers = x.as_bytes()[0].is_ascii_digit() && y.as_bytes()[0].is_ascii_digit();
         let order = if numbers {
-            let (p, q) = (x.trim_start_matches('0'), y.trim_start_matches('0'));
+            let p = x.trim_start_matches('0');
+            let q = y.trim_start_matches('0');
             p.len().cmp(&q.len()).then_with(|| p.cmp(q)).then_with(|| x.len().cmp(&y.len()))
         } else {
             x.cmp(y)

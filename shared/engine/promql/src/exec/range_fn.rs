@@ -285,10 +285,12 @@ impl TimeCursor {
 /// Calls `each` with the step and the sample indices of every window that contains samples.
 #[inline(always)]
 fn each_float_window(windows: Windows, times: &[i64], mut each: impl FnMut(usize, usize, usize)) {
-    let (mut start, mut stop) = (TimeCursor::default(), TimeCursor::default());
+    let mut start = TimeCursor::default();
+    let mut stop = TimeCursor::default();
     for k in windows.steps_over([times]) {
         let end = windows.end(k);
-        let (lo, hi) = (start.advance(times, end.saturating_sub(windows.range)), stop.advance(times, end));
+        let lo = start.advance(times, end.saturating_sub(windows.range));
+        let hi = stop.advance(times, end);
         if lo < hi {
             each(k, lo, hi);
         }
@@ -302,9 +304,11 @@ fn each_window(windows: Windows, samples: &Samples, mut each: impl FnMut(Window)
     for k in windows.steps_over([&samples.timestamps, &samples.histogram_timestamps]) {
         let end = windows.end(k);
         let begin = end.saturating_sub(windows.range);
-        let (lo, hi) = (start.advance(&samples.timestamps, begin), stop.advance(&samples.timestamps, end));
+        let lo = start.advance(&samples.timestamps, begin);
+        let hi = stop.advance(&samples.timestamps, end);
         let times = &samples.histogram_timestamps;
-        let (hlo, hhi) = (histogram_start.advance(times, begin), histogram_stop.advance(times, end));
+        let hlo = histogram_start.advance(times, begin);
+        let hhi = histogram_stop.advance(times, end);
         if lo < hi || hlo < hhi {
             each(Window { k, lo, hi, hlo, hhi });
         }

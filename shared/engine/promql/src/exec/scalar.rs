@@ -64,7 +64,8 @@ impl Scalar<'_> {
     /// Returns the value at each step.
     pub(crate) fn eval(self, run: &Run<'_>) -> Result<Vec<f64>, Error> {
         let both = |a: Box<Self>, b: Box<Self>, f: &dyn Fn(f64, f64) -> f64| {
-            let (a, b) = (a.eval(run)?, b.eval(run)?);
+            let a = a.eval(run)?;
+            let b = b.eval(run)?;
             Ok(a.into_iter().zip(b).map(|(x, y)| f(x, y)).collect())
         };
         match self {

@@ -302,7 +302,8 @@ impl Scan<'_> {
             self.leaf.lost_metadata.store(true, Ordering::Relaxed);
             self.leaf.ignores_name = false;
         }
-        let (leaf, mut twins) = (&self.leaf, Twins::of(batch));
+        let leaf = &self.leaf;
+        let mut twins = Twins::of(batch);
         run.in_parallel(&mut twins::groups(&mut twins.sorted()), total, &mut self.spare, |scratch, group| {
             leaf.evaluate_group(run, scratch, group)
         })?;
@@ -323,7 +324,8 @@ impl Leaf {
     fn evaluate_group(&self, run: &Run<'_>, scratch: &mut Scratch, mut group: &mut [&mut Slot]) -> Result<(), Error> {
         while let Some(slot) = group.split_off_first_mut() {
             let Some(samples) = slot.samples.take() else { continue };
-            let (mut column, mut copies) = (Column::new(slot.labels.clone(), self.grid.count), 1);
+            let mut column = Column::new(slot.labels.clone(), self.grid.count);
+            let mut copies = 1;
             let findings = self.evaluate_samples(run, scratch, &*samples, &mut column)?;
             self.finish(run, findings, &mut slot.labels, &column);
             for twin in group.iter_mut() {
@@ -469,8 +471,11 @@ pub(super) fn newest(samples: &Samples, windows: Windows, what: Instant, out: &m
     if samples.histograms.is_empty() && what == Instant::Newest {
         return newest_float(samples, windows, out);
     }
-    let (mut float, mut histogram, mut seen) = (0, 0, 0);
-    let (times, histogram_times) = (&samples.timestamps[..], &samples.histogram_timestamps[..]);
+    let mut float = 0;
+    let mut histogram = 0;
+    let mut seen = 0;
+    let times = &samples.timestamps[..];
+    let histogram_times = &samples.histogram_timestamps[..];
     for k in 0..windows.grid.count {
         let t = windows.end(k);
         while float < times.len() && times[float] <= t {
@@ -513,8 +518,10 @@ pub(super) fn newest(samples: &Samples, windows: Windows, what: Instant, out: &m
 }
 
 fn newest_float(samples: &Samples, windows: Windows, out: &mut Column) -> u64 {
-    let (times, values) = (&samples.timestamps[..], &samples.values[..]);
-    let (mut next, mut seen) = (0, 0);
+    let times = &samples.timestamps[..];
+    let values = &samples.values[..];
+    let mut next = 0;
+    let mut seen = 0;
     for k in windows.steps_over([times]) {
         let t = windows.end(k);
         while next < times.len() && times[next] <= t {

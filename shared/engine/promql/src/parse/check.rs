@@ -5,7 +5,8 @@ use super::*;
 pub(super) fn binary(span: Span, operator: Span, mut binary: Binary) -> Result<Node, ParseError> {
     let at_operator = |message: String| Err(ParseError::new(operator, message));
     let error = |message: String| Err(ParseError::new(span, message));
-    let (op, kinds) = (binary.op, [binary.lhs.value_type(), binary.rhs.value_type()]);
+    let op = binary.op;
+    let kinds = [binary.lhs.value_type(), binary.rhs.value_type()];
     if binary.return_bool && !op.is_comparison() {
         return at_operator("bool modifier can only be used on comparison operators".to_owned());
     }
@@ -102,7 +103,9 @@ fn expect_type(expr: &Expr, wanted: ValueType, context: &str) -> Result<(), Pars
 
 /// Checks the number of arguments.
 pub(super) fn count(span: Span, func: &functions::Function, args: &[Expr]) -> Result<(), ParseError> {
-    let (count, got, name) = (func.args.len(), args.len(), quote(func.name));
+    let count = func.args.len();
+    let got = args.len();
+    let name = quote(func.name);
     let error = |message: String| Err(ParseError::new(span, message));
     if func.variadic == 0 {
         if got != count {

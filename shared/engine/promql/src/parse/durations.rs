@@ -189,7 +189,8 @@ fn seconds(expr: &DurationExpr, step: i64, range: i64) -> Result<f64, ParseError
         DurationNode::MinOf(a, b) => seconds(a, step, range)?.min(seconds(b, step, range)?),
         DurationNode::MaxOf(a, b) => seconds(a, step, range)?.max(seconds(b, step, range)?),
         DurationNode::Binary(op, a, b) => {
-            let (x, y) = (seconds(a, step, range)?, seconds(b, step, range)?);
+            let x = seconds(a, step, range)?;
+            let y = seconds(b, step, range)?;
             match op {
                 BinaryOp::Add => x + y,
                 BinaryOp::Sub => x - y,

@@ -35,7 +35,8 @@ impl Parser<'_> {
         if named {
             let mut names = matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME);
             if let (Some(first), Some(second)) = (names.next(), names.next()) {
-                let (first, second) = (quote(first.value()), quote(second.value()));
+                let first = quote(first.value());
+                let second = quote(second.value());
                 let message = format!("metric name must not be set twice: {first} or {second}");
                 return Err(ParseError::new(span, message));
             }

@@ -20,7 +20,8 @@ pub fn almost_equal(a: f64, b: f64) -> bool {
     if a == b || (a.is_nan() && b.is_nan()) {
         return true;
     }
-    let (sum, difference) = (a.abs() + b.abs(), (a - b).abs());
+    let sum = a.abs() + b.abs();
+    let difference = (a - b).abs();
     if a == 0.0 || b == 0.0 || sum < f64::MIN_POSITIVE {
         return difference < EPSILON * f64::MIN_POSITIVE;
     }
@@ -31,7 +32,8 @@ pub fn almost_equal(a: f64, b: f64) -> bool {
 /// with [`almost_equal`].
 pub fn equal_histograms(a: &FloatHistogram, b: &FloatHistogram) -> bool {
     let side = |a_spans: &[Span], a_counts: &[f64], b_spans: &[Span], b_counts: &[f64]| {
-        let (a, b) = (buckets(a_spans, a_counts), buckets(b_spans, b_counts));
+        let a = buckets(a_spans, a_counts);
+        let b = buckets(b_spans, b_counts);
         a.len() == b.len() && a.iter().zip(&b).all(|(a, b)| a.0 == b.0 && almost_equal(*a.1, *b.1))
     };
     let bits = |values: Option<&[f64]>| values.unwrap_or(&[]).iter().map(|v| v.to_bits()).collect::<Vec<_>>();
@@ -117,7 +119,8 @@ fn check_point(labels: &Labels, t: i64, expected: &Described, got: &Described) -
         (Described::Float(a), Described::Float(b)) => almost_equal(*a, *b),
         (Described::Histogram(a, hint), Described::Histogram(b, _)) => {
             if *hint && a.counter_reset_hint != b.counter_reset_hint {
-                let (a, b) = (hint_name(a.counter_reset_hint), hint_name(b.counter_reset_hint));
+                let a = hint_name(a.counter_reset_hint);
+                let b = hint_name(b.counter_reset_hint);
                 return Err(format!("expected hint {a} for {labels} at {t}, got {b}"));
             }
             equal_histograms(a, b)

@@ -9,7 +9,9 @@ impl Cursor<'_> {
     /// Parses a histogram after its opening `{{`. Returns whether the counter reset hint was given.
     pub(super) fn histogram(&mut self) -> Result<(FloatHistogram, bool), String> {
         let mut out = FloatHistogram::default();
-        let (mut offset, mut negative_offset, mut hint_given) = (0, 0, false);
+        let mut offset = 0;
+        let mut negative_offset = 0;
+        let mut hint_given = false;
         loop {
             self.spaces();
             if self.take("}}") {
@@ -79,7 +81,8 @@ impl Cursor<'_> {
 /// Returns the non-empty buckets by index.
 pub(super) fn buckets(spans: &[Span], counts: &[f64]) -> BTreeMap<i64, f64> {
     let mut out = BTreeMap::new();
-    let (mut index, mut counts) = (0_i64, counts.iter());
+    let mut index = 0_i64;
+    let mut counts = counts.iter();
     for span in spans {
         index += i64::from(span.offset);
         for count in counts.by_ref().take(span.length as usize) {
@@ -94,7 +97,8 @@ pub(super) fn buckets(spans: &[Span], counts: &[f64]) -> BTreeMap<i64, f64> {
 
 /// Returns the spans and counts for buckets given by index. No bucket may be empty.
 pub(super) fn spans(buckets: &BTreeMap<i64, f64>) -> (Vec<Span>, Vec<f64>) {
-    let (mut spans, mut counts) = (Vec::<Span>::new(), Vec::new());
+    let mut spans = Vec::<Span>::new();
+    let mut counts = Vec::new();
     let mut next = 0_i64;
     for (index, count) in buckets {
         match spans.last_mut() {

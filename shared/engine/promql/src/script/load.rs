@@ -70,7 +70,8 @@ fn stored_hint(previous: Option<&FloatHistogram>, histogram: &FloatHistogram) ->
         (_, Some(before)) if is_stale_nan(before.sum) => Unknown,
         (_, Some(before)) if histogram.count < before.count => Unknown,
         (_, Some(before)) => {
-            let (a, b) = (before, histogram);
+            let a = before;
+            let b = histogram;
             let same_bounds = a.custom_values.as_deref() == b.custom_values.as_deref();
             if a.schema != b.schema || a.zero_threshold.to_bits() != b.zero_threshold.to_bits() || !same_bounds {
                 return Unknown;

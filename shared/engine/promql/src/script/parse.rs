@@ -201,7 +201,8 @@ impl Block<'_> {
 
     fn load(&self) -> Result<Load, ScriptError> {
         let Some(found) = LOAD.captures(self.lines[0]) else { return self.error(0, "load needs an interval") };
-        let (nhcb, interval) = (found.get(1).is_some(), self.duration(&found[2])?);
+        let nhcb = found.get(1).is_some();
+        let interval = self.duration(&found[2])?;
         let mut series: Vec<LoadSeries> = Vec::new();
         let mut start = None;
         for (at, line) in self.lines.iter().enumerate().skip(1) {

@@ -9,7 +9,8 @@ impl Template {
     pub(crate) fn expand(&self, data: &Value, environment: &mut Environment<'_, '_>) -> Result<String, TemplateError> {
         let declared = self.variables.iter().map(|(name, field)| (*name, data.field(field).unwrap_or(Value::Nil)));
         let variables = std::iter::once(("$", data.clone())).chain(declared).collect();
-        let (name, out) = (self.name.as_str(), String::new());
+        let name = self.name.as_str();
+        let out = String::new();
         let mut run = Run { template: self, environment, name, variables, place: None, depth: 0, steps: 0, out };
         match (run.list(data, &self.root), run.place) {
             (Ok(_), _) => Ok(run.out),
@@ -125,7 +126,8 @@ impl<'t> Run<'t, '_, '_> {
             (_, Some(entries)) => Box::new(entries.into_iter()),
             (_, None) => return Err(format!("range can't iterate over {}", printf::plain(&value))),
         };
-        let (scope, mut is_empty) = (self.variables.len(), true);
+        let scope = self.variables.len();
+        let mut is_empty = true;
         for (key, element) in entries {
             is_empty = false;
             self.step(0)?;
@@ -243,7 +245,8 @@ impl<'t> Run<'t, '_, '_> {
         call: &'t dyn Place,
     ) -> Result<Value, String> {
         let Function { name, parameters, is_variadic, run } = *function;
-        let (wanted, given) = (parameters.len(), arguments.len());
+        let wanted = parameters.len();
+        let given = arguments.len();
         if is_variadic && given < wanted {
             return Err(format!(
                 "wrong number of args for {name}: want at least {wanted} got {}",

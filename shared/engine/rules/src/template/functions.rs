@@ -144,8 +144,10 @@ fn compile(env: &mut Environment<'_, '_>, text: &str) -> Result<Regex, String> {
 }
 
 fn replace_all(regex: &Regex, replacement: &str, text: &str) -> Result<String, String> {
-    let (references, replacement) = (replacement.matches('$').count(), Replacement::parse(replacement, regex));
-    let (mut out, mut copied) = (String::new(), 0);
+    let references = replacement.matches('$').count();
+    let replacement = Replacement::parse(replacement, regex);
+    let mut out = String::new();
+    let mut copied = 0;
     for captures in regex.captures_iter(text) {
         let found = captures.get_match();
         check_size(out.len() + references.saturating_mul(found.len()))?;
@@ -165,9 +167,12 @@ fn map_chars<I: ExactSizeIterator<Item = char>>(text: &str, convert: fn(char) ->
 
 /// Converts the first letter of each word to upper case. Digits, `_` and a single `.`, `:` or `'` do not end a word.
 fn title(text: &str) -> String {
-    let (mut out, mut in_word, mut after_joint) = (String::new(), false, false);
+    let mut out = String::new();
+    let mut in_word = false;
+    let mut after_joint = false;
     for c in text.chars() {
-        let (is_cased, is_joint) = (c.is_lowercase() || c.is_uppercase(), matches!(c, '.' | ':' | '\'' | '’' | '·'));
+        let is_cased = c.is_lowercase() || c.is_uppercase();
+        let is_joint = matches!(c, '.' | ':' | '\'' | '’' | '·');
         if is_cased && !in_word {
             let mut upper = c.to_uppercase();
             out.extend(upper.next());

@@ -57,7 +57,8 @@ pub(super) fn percentage(ratio: f64) -> String {
 }
 
 pub(super) fn duration(seconds: f64) -> String {
-    let (sign, whole) = (if seconds < 0.0 { "-" } else { "" }, seconds.abs() as i64);
+    let sign = if seconds < 0.0 { "-" } else { "" };
+    let whole = seconds.abs() as i64;
     match (whole / 86_400, whole / 3_600 % 24, whole / 60 % 60, whole % 60) {
         _ if !seconds.is_finite() => rounded(seconds),
         (0, 0, 0, _) => small(seconds) + "s",

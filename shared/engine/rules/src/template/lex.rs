@@ -41,7 +41,8 @@ struct Lexer<'a> {
 pub(super) fn lex(text: &str) -> Result<Vec<Token<'_>>, SyntaxError> {
     let mut lexer = Lexer { text, at: 0, tokens: Vec::new() };
     while let Some(length) = lexer.rest().find("{{") {
-        let (before, inside) = (&lexer.rest()[..length], &lexer.rest()[length + 2..]);
+        let before = &lexer.rest()[..length];
+        let inside = &lexer.rest()[length + 2..];
         let trims = inside.strip_prefix('-').is_some_and(|rest| rest.starts_with(SPACES));
         let start = lexer.at;
         lexer.take(Kind::Text, if trims { before.trim_end_matches(SPACES).len() } else { length });

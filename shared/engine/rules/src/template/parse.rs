@@ -15,7 +15,8 @@ pub(super) fn parse(
     text: &str,
     variables: &'static [(&'static str, &'static str)],
 ) -> Result<Template, TemplateError> {
-    let (name, defined) = (name.to_owned(), BTreeMap::new());
+    let name = name.to_owned();
+    let defined = BTreeMap::new();
     let mut template =
         Template { name, text: text.to_owned(), variables, root: Vec::new(), defined, has_queries: false };
     let root = lex(text).and_then(|tokens| {
@@ -127,7 +128,8 @@ impl<'a> Parser<'a> {
             "break" => self.expect("}}", keyword).map(|()| Node::Break),
             "continue" => self.expect("}}", keyword).map(|()| Node::Continue),
             "template" | "block" => {
-                let (at, name) = (self.upcoming().at, self.name(keyword)?);
+                let at = self.upcoming().at;
+                let name = self.name(keyword)?;
                 let is_bare = keyword == "template" && self.take("}}");
                 let pipeline = if is_bare { None } else { Some(self.pipeline(keyword, "}}")?) };
                 if keyword == "block" {
@@ -164,7 +166,8 @@ impl<'a> Parser<'a> {
     }
 
     fn branch(&mut self, keyword: &str) -> Parsed<Node> {
-        let (scope, in_range) = (self.variables.len(), self.in_range);
+        let scope = self.variables.len();
+        let in_range = self.in_range;
         let pipeline = self.pipeline(keyword, "}}")?;
         self.in_range |= keyword == "range";
         let (then, ending) = self.list()?;
@@ -190,7 +193,8 @@ impl<'a> Parser<'a> {
         let mut pipeline =
             Pipeline { at: self.upcoming().at, variables: Vec::new(), assigns: false, commands: Vec::new() };
         while self.upcoming().kind == Kind::Variable {
-            let (start, name) = (self.next, self.peek().text);
+            let start = self.next;
+            let name = self.peek().text;
             self.next += 1;
             let sign = self.upcoming().text;
             if !matches!(sign, ":=" | "=" | ",") {

@@ -88,7 +88,9 @@ impl Cursor<'_> {
         let precision = has_precision.then(|| self.number(out, "%!(BADPREC)").unwrap_or_default().max(0) as usize);
         self.index();
         let names = plus && self.rest.starts_with('v');
-        let (left, plus, width) = (left || width < 0, plus && !names, width.unsigned_abs() as usize);
+        let left = left || width < 0;
+        let plus = plus && !names;
+        let width = width.unsigned_abs() as usize;
         Spec { left, plus, names, sharp, space, zero, width, precision }
     }
 
@@ -238,7 +240,8 @@ impl Spec {
     }
 
     fn float(self, number: f64, verb: char) -> Option<String> {
-        let (magnitude, precision) = (number.abs(), self.precision.map(|digits| digits.min(MAX_PRECISION)));
+        let magnitude = number.abs();
+        let precision = self.precision.map(|digits| digits.min(MAX_PRECISION));
         let digits = match verb {
             _ if !"vgGeEfF".contains(verb) => return None,
             _ if number.is_nan() => return Some(Self { zero: false, ..self }.signed(false, "NaN")),

@@ -104,7 +104,8 @@ fn int64(number: i128) -> Value {
 }
 
 fn time(nanos: i128) -> Result<Value, String> {
-    let (seconds, rest) = (saturated(nanos / i128::from(SECOND)), (nanos % i128::from(SECOND)) as i32);
+    let seconds = saturated(nanos / i128::from(SECOND));
+    let rest = (nanos % i128::from(SECOND)) as i32;
     Timestamp::new(seconds, rest).map(Value::Time).map_err(|error| error.to_string())
 }
 
@@ -145,12 +146,14 @@ pub(super) fn text(time: Timestamp) -> String {
 }
 
 fn duration_text(nanos: i64) -> String {
-    let (sign, nanos) = (if nanos < 0 { "-" } else { "" }, nanos.unsigned_abs());
+    let sign = if nanos < 0 { "-" } else { "" };
+    let nanos = nanos.unsigned_abs();
     let decimal = |number: u64, digits: u32| {
         let text = format!("{}.{:02$}", number / 10_u64.pow(digits), number % 10_u64.pow(digits), digits as usize);
         text.trim_end_matches('0').trim_end_matches('.').to_owned()
     };
-    let (minutes, seconds) = (nanos / 60_000_000_000, decimal(nanos % 60_000_000_000, 9));
+    let minutes = nanos / 60_000_000_000;
+    let seconds = decimal(nanos % 60_000_000_000, 9);
     match (nanos, minutes) {
         (1..1_000, _) => format!("{sign}{nanos}ns"),
         (1_000..1_000_000, _) => format!("{sign}{}µs", decimal(nanos, 3)),

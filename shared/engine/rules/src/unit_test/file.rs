@@ -76,7 +76,8 @@ pub(super) fn parse(text: &str, name: &str) -> Result<TestFile, Vec<FileError>> 
                 .map(|node| (node.line, document.scalar(node, key).to_owned()))
                 .collect()
         };
-        let (rule_files, order) = (texts("rule_files"), texts("group_eval_order"));
+        let rule_files = texts("rule_files");
+        let order = texts("group_eval_order");
         let mut group_order = Vec::new();
         for (line, name) in order {
             if group_order.contains(&name) {
@@ -106,8 +107,8 @@ fn test(document: &mut Document<'_>, node: &Node, evaluation_interval: i64) -> T
         time.map(|time| time.as_millisecond())
             .map_err(|_| "expected seconds since 1970, or a time as in RFC 3339".to_owned())
     });
-    let (start, interval) =
-        (start.unwrap_or_default(), positive(document.duration(fields, "interval"), evaluation_interval));
+    let start = start.unwrap_or_default();
+    let interval = positive(document.duration(fields, "interval"), evaluation_interval);
     Test {
         line: node.line,
         name: document.text(fields, "name").to_owned(),

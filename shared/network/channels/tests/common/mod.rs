@@ -373,7 +373,9 @@ impl Proxy {
         let frozen = watch::Sender::new(false);
         let pings = Arc::new(Mutex::new(Vec::new()));
         let cuts = watch::Sender::new(());
-        let (freezing, cutting, counted) = (frozen.clone(), cuts.clone(), pings.clone());
+        let freezing = frozen.clone();
+        let cutting = cuts.clone();
+        let counted = pings.clone();
         let task = tokio::spawn(async move {
             let mut pairs = tokio::task::JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {

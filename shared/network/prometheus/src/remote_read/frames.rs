@@ -22,7 +22,8 @@ pub(super) fn read_chunked(frame: &Bytes, labels: &mut LabelsDecoder) -> Result<
     while let Some((number, field)) = message.field()? {
         let (1, Field::Bytes(start, end)) = (number, field) else { continue };
         let mut cursor = message.within(start, end);
-        let (mut fields, mut chunks) = (LabelFields::new(), Vec::new());
+        let mut fields = LabelFields::new();
+        let mut chunks = Vec::new();
         while let Some((number, field)) = cursor.field()? {
             match (number, field) {
                 (1, Field::Bytes(start, end)) => fields.push((start, end)),
@@ -39,7 +40,10 @@ pub(super) fn read_chunked(frame: &Bytes, labels: &mut LabelsDecoder) -> Result<
 }
 
 fn read_chunk(mut cursor: Cursor<'_>) -> Result<Option<AggrChunk>, FrameError> {
-    let (mut mint, mut maxt, mut number, mut data) = (0, 0, 0, Bytes::new());
+    let mut mint = 0;
+    let mut maxt = 0;
+    let mut number = 0;
+    let mut data = Bytes::new();
     while let Some(field) = cursor.field()? {
         match field {
             (1, Field::Varint(time)) => mint = time as i64,
@@ -113,7 +117,8 @@ mod tests {
             step in 1usize..50,
         ) {
             let stream: Vec<u8> = contents.iter().flat_map(|content| framed(content)).collect();
-            let (mut buffer, mut got) = (BytesMut::new(), Vec::new());
+            let mut buffer = BytesMut::new();
+            let mut got = Vec::new();
             for part in stream.chunks(step) {
                 buffer.extend_from_slice(part);
                 while let Some(frame) = take_frame(&mut buffer).unwrap() {

@@ -63,9 +63,11 @@ fn samples(mut fields: Fields<'_>, mut read_value: impl FnMut(&mut Fields<'_>, u
         return Some(());
     }
     // Series and times are relative to these.
-    let (number, t) = (fields.0.try_get_u64().ok()?, fields.0.try_get_i64().ok()?);
+    let number = fields.0.try_get_u64().ok()?;
+    let t = fields.0.try_get_i64().ok()?;
     while !fields.0.is_empty() {
-        let (number, t) = (number.wrapping_add_signed(fields.signed()?), t.wrapping_add(fields.signed()?));
+        let number = number.wrapping_add_signed(fields.signed()?);
+        let t = t.wrapping_add(fields.signed()?);
         read_value(&mut fields, number, t)?;
     }
     Some(())
@@ -77,8 +79,11 @@ fn samples_with_starts(mut fields: Fields<'_>, each: &mut impl FnMut(WalEntry<'_
         return Some(());
     }
     // A series is relative to the previous one, and times are relative to the first ones.
-    let (mut number, first_time, first_start) = (fields.signed()?.cast_unsigned(), fields.signed()?, fields.signed()?);
-    let (mut t, mut start) = (first_time, first_start);
+    let mut number = fields.signed()?.cast_unsigned();
+    let first_time = fields.signed()?;
+    let first_start = fields.signed()?;
+    let mut t = first_time;
+    let mut start = first_start;
     loop {
         let value = fields.0.try_get_f64().ok()?;
         each(WalEntry::Sample(number, t, (start == 0).then_some(value)));

@@ -59,7 +59,8 @@ where
     pub async fn rules(self, filter: RuleFilter) -> Result<WithWarnings<Vec<RuleGroup>>, StoreError> {
         use thanos::rules_response::Result as Part;
         let request = convert::filter_to_proto(filter, strategy(self.partial_response));
-        let (mut groups, mut warnings) = (Vec::new(), Vec::new());
+        let mut groups = Vec::new();
+        let mut warnings = Vec::new();
         for part in receive!(self, thanos::rules_client::RulesClient::new, rules, request) {
             match part {
                 Part::Group(group) => groups.push(convert::group_from_proto(group)),
@@ -79,7 +80,8 @@ where
             state: convert::target_state_to_proto(state),
             partial_response_strategy: strategy(self.partial_response),
         };
-        let (mut all, mut warnings) = (Targets::default(), Vec::new());
+        let mut all = Targets::default();
+        let mut warnings = Vec::new();
         for part in receive!(self, thanos::targets_client::TargetsClient::new, targets, request) {
             match part {
                 Part::Targets(targets) => {
@@ -110,7 +112,8 @@ where
             farview_tenant_label: tenant_label.to_owned(),
             partial_response_strategy: strategy(self.partial_response),
         };
-        let (mut all, mut warnings) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        let mut warnings = Vec::new();
         for part in receive!(self, thanos::metadata_client::MetadataClient::new, metric_metadata, request) {
             match part {
                 Part::Metadata(metadata) => {
@@ -137,7 +140,8 @@ where
         let (start, end) = times(range);
         let partial_response_strategy = strategy(self.partial_response);
         let request = thanos::ExemplarsRequest { query, start, end, partial_response_strategy };
-        let (mut all, mut warnings) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut warnings = Vec::new();
         for part in receive!(self, thanos::exemplars_client::ExemplarsClient::new, exemplars, request) {
             match part {
                 Part::Data(data) => all.push(convert::exemplars(data)),
@@ -163,7 +167,8 @@ where
             matchers: matchers_to_proto(matchers),
             ..thanos::TsdbStatisticsRequest::default()
         };
-        let (mut all, mut warnings) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut warnings = Vec::new();
         for part in receive!(self, thanos::status_client::StatusClient::new, tsdb_statistics, request) {
             match part {
                 Part::Statistics(heads) => all.extend(heads.statistics.into_values().map(convert::tsdb_status)),

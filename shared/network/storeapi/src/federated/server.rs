@@ -133,7 +133,8 @@ impl thanos::status_server::Status for FederatedServer {
         use thanos::tsdb_statistics_response::Result as Part;
         let caller = caller(request.metadata(), request.get_ref().partial_response_strategy)?;
         let request = request.into_inner();
-        let (matchers, limit) = (matchers_from_proto(&request.matchers)?, convert::limit(request.limit));
+        let matchers = matchers_from_proto(&request.matchers)?;
+        let limit = convert::limit(request.limit);
         let answer = self.0.tsdb_status(caller, limit.filter(|limit| *limit > 0), matchers).await?;
         let message = |part| thanos::TsdbStatisticsResponse { result: Some(part) };
         Ok(messages(

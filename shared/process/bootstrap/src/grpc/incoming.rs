@@ -42,7 +42,9 @@ pub(super) fn accept(
                 () = stop.cancelled() => return,
                 accepted = accepted => accepted,
             };
-            let (ready, tls, cut) = (ready.clone(), tls.clone(), cut.clone());
+            let ready = ready.clone();
+            let tls = tls.clone();
+            let cut = cut.clone();
             // Handshakes run in separate tasks, so that a slow client does not delay others.
             tokio::spawn(async move {
                 let usage = Arc::clone(&slot.usage);

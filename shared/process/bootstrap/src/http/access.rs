@@ -89,7 +89,9 @@ impl Parsed {
         // A file that is being written can be empty, and senders drop the samples that are refused.
         ensure!(!yaml::is_blank(text), "the file is empty: write 'users: []' to admit nobody");
         let document: Document = yaml::from_str(text, &path.display().to_string())?;
-        let (mut users, mut hashes, mut tokens) = (BTreeMap::new(), BTreeMap::new(), HashMap::new());
+        let mut users = BTreeMap::new();
+        let mut hashes = BTreeMap::new();
+        let mut tokens = HashMap::new();
         for user in document.users {
             let name = user.name.clone();
             ensure!(!name.is_empty() && !name.contains(':'), "each user needs a name without a colon");
@@ -207,7 +209,8 @@ impl Access {
             request.extensions_mut().insert(Grant::internal());
             return None;
         }
-        let (parsed, headers) = (self.current(), request.headers_mut());
+        let parsed = self.current();
+        let headers = request.headers_mut();
         let authorization =
             headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let Some(user) = parsed.user(authorization).await else {

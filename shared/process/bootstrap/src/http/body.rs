@@ -152,7 +152,8 @@ impl HttpBody for WatchedBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        let (hint, rest) = (self.body.size_hint(), self.rest.len() as u64);
+        let hint = self.body.size_hint();
+        let rest = self.rest.len() as u64;
         let mut all = SizeHint::new();
         all.set_lower(hint.lower() + rest);
         if let Some(upper) = hint.upper() {
@@ -168,8 +169,10 @@ mod tests {
 
     #[test]
     fn only_clients_that_read_too_slowly_are_detected() {
-        let (limit, part) = (Duration::from_secs(30), PART as u64);
-        let (reading, mut taken) = (Reading::default(), 0);
+        let limit = Duration::from_secs(30);
+        let part = PART as u64;
+        let reading = Reading::default();
+        let mut taken = 0;
         assert!(!reading.is_too_slow(9_000_000, limit), "the client is waiting for the server");
         // A part every three seconds. Eight parts are one stride, which takes less than the limit.
         for n in 0..1_000 {
@@ -178,7 +181,8 @@ mod tests {
         }
         assert!(reading.is_too_slow(3_031_000, limit), "the client has stopped reading");
         // A part every ten seconds, which is too slow.
-        let (reading, mut taken) = (Reading::default(), 0);
+        let reading = Reading::default();
+        let mut taken = 0;
         (0..4).for_each(|n| reading.record_part(n * 10_000, &mut taken, part));
         assert!(reading.is_too_slow(31_000, limit));
     }

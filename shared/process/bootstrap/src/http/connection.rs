@@ -86,7 +86,8 @@ async fn serve_http<S>(
     // Cancelled when the client should look for another server.
     let send_away = shared.stop.child_token();
     let service = service_fn({
-        let (shared, activity) = (Arc::clone(shared), Arc::clone(&activity));
+        let shared = Arc::clone(shared);
+        let activity = Arc::clone(&activity);
         let send_away = send_away.clone();
         move |mut request: hyper::Request<Incoming>| {
             if let Some(certificate) = &certificate {
@@ -238,7 +239,9 @@ impl Activity {
 
     /// Waits until the connection has to be closed, and returns the reason.
     async fn watch(&self, flags: &HttpFlags) -> &'static str {
-        let (header, idle, unread) = (flags.header_timeout.get(), flags.idle_timeout.get(), flags.write_timeout.get());
+        let header = flags.header_timeout.get();
+        let idle = flags.idle_timeout.get();
+        let unread = flags.write_timeout.get();
         let opened = self.usage.last();
         let tick = (header.min(idle).min(unread) / 4).max(Duration::from_millis(10));
         let over = |since: u64, limit: Duration| u128::from(self.usage.now().saturating_sub(since)) > limit.as_millis();

@@ -50,7 +50,8 @@ fn is_foreign(headers: &HeaderMap, host: Option<&str>) -> bool {
 }
 
 fn is_allowed(request: &Request) -> bool {
-    let (headers, uri) = (request.headers(), request.uri());
+    let headers = request.headers();
+    let uri = request.uri();
     let api = uri.path().rsplit_once("/api/v1/").map_or("", |(_, rest)| rest);
     let is_harmless = match *request.method() {
         // The page with a link cannot read the response.
@@ -76,7 +77,8 @@ mod tests {
 
     #[test]
     fn other_sites_can_only_query() {
-        let (foreign, origin) = (("sec-fetch-site", "cross-site"), |origin| ("origin", origin));
+        let foreign = ("sec-fetch-site", "cross-site");
+        let origin = |origin| ("origin", origin);
         for (method, path, header, expected) in [
             ("POST", "/-/flush", foreign, false),
             ("POST", "/prefix/api/v1/endpoints/gone", ("sec-fetch-site", "same-site"), false),

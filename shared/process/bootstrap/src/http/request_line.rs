@@ -56,7 +56,8 @@ impl RequestLine {
             self.len += line.len();
             self.spaces += line.iter().filter(|byte| **byte == b' ').count();
         } else {
-            let (line, after) = (line.to_vec(), read[line.len()..].to_vec());
+            let after = read[line.len()..].to_vec();
+            let line = line.to_vec();
             buf.set_filled(from);
             for byte in &line {
                 self.len += 1;
@@ -88,7 +89,9 @@ mod tests {
 
     /// Processes a request in pieces. Returns the input of the parser and the rest of the URL.
     fn pass(request: &str, piece: usize) -> (String, Option<Rest>) {
-        let (mut line, mut seen, mut rest) = (RequestLine::default(), Vec::new(), None);
+        let mut line = RequestLine::default();
+        let mut seen = Vec::new();
+        let mut rest = None;
         line.begin();
         for bytes in request.as_bytes().chunks(piece) {
             let mut room = vec![0; 3 * piece + 10];

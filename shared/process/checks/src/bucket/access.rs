@@ -7,7 +7,8 @@ pub(crate) const CHECK: Check = Check { id: "bucket-access", run };
 
 fn run(installation: &Installation<'_>) -> Vec<Finding> {
     let findings = installation.buckets().filter_map(|(service, bucket)| {
-        let (failure, name) = (bucket.failure.as_ref()?, &bucket.name);
+        let failure = bucket.failure.as_ref()?;
+        let name = &bucket.name;
         let consequence = match service.component.as_str() {
             "sidecar" => "Blocks are not uploaded. Samples are lost at the end of the retention of Prometheus.",
             "store" => "Queries lack the data in the bucket.",
@@ -22,7 +23,8 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
             "delete" => "s3:DeleteObject",
             _ => "s3:PutObject and s3:DeleteObject",
         };
-        let (operation, error) = (&failure.operation, &failure.error);
+        let operation = &failure.operation;
+        let error = &failure.error;
         let (summary, remedy) = match failure.is_denied {
             true => (
                 format!("Bucket {name} denies the right to {operation} objects."),

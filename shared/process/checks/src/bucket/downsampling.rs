@@ -28,7 +28,8 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
             .iter()
             .zip(compactors.iter().find(|one| one.flag("downsampling.disable") != "true").into_iter().cycle())
         {
-            let (step, kept) = (usize::from(block.resolution > 0), periods(compactor));
+            let step = usize::from(block.resolution > 0);
+            let kept = periods(compactor);
             if kept[step] >= kept[step + 1] {
                 continue;
             }

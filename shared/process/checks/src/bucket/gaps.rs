@@ -16,7 +16,8 @@ const MIN_GAP: i64 = 2 * HOUR - MINUTE;
 const MAX_AGE: i64 = 30 * DAY;
 
 fn run(installation: &Installation<'_>) -> Vec<Finding> {
-    let (names, mut stored) = (installation.replica_labels(), BTreeMap::<Labels, Vec<Range>>::new());
+    let names = installation.replica_labels();
+    let mut stored = BTreeMap::<Labels, Vec<Range>>::new();
     let mut stores = BTreeMap::new();
     for (store, stream) in installation.streams() {
         stored.entry(without(&stream.labels, &names)).or_default().extend(&stream.stored);

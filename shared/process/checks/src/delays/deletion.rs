@@ -10,7 +10,8 @@ pub(crate) const CHECK: Check = Check { id: "deletion-delays", run };
 fn run(installation: &Installation<'_>) -> Vec<Finding> {
     let findings = installation.all("store").flat_map(|store| {
         installation.compactors_of(store).into_iter().filter_map(move |compactor| {
-            let (ignored, sync) = (millis(store.flag("ignore-deletion-marks-delay"))?, millis(store.flag("sync-block-duration"))?);
+            let ignored = millis(store.flag("ignore-deletion-marks-delay"))?;
+            let sync = millis(store.flag("sync-block-duration"))?;
             let deleted = millis(compactor.flag("delete-delay"))?;
             let (summary, consequence, remedy) = if deleted < ignored.saturating_add(sync) {
                 (

@@ -22,7 +22,8 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
     for compactor in installation.all("compact").filter(|service| service.flag("downsampling.disable") != "true") {
         let kept = periods(compactor);
         findings.extend((0..2).find(|step| kept[step + 1] < kept[*step]).map(|step| {
-            let (fine, coarse) = (RESOLUTIONS[step], RESOLUTIONS[step + 1]);
+            let fine = RESOLUTIONS[step];
+            let coarse = RESOLUTIONS[step + 1];
             let period = compactor.flag(&format!("retention.resolution-{fine}"));
             Finding::new(Warning,
                 format!("The {coarse} data are deleted earlier than the {fine} data."),

@@ -20,7 +20,8 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
             .since(query.started)
         },
     );
-    let (mut findings, mut taken): (Vec<_>, _) = (wrong.collect(), BTreeMap::new());
+    let mut findings: Vec<_> = wrong.collect();
+    let mut taken: _ = BTreeMap::new();
     for service in installation.services {
         for (flag, port) in service.ports.iter().filter(|(_, port)| *port != 0) {
             findings.extend(taken.insert((&service.host, port), flag).map(|other| {

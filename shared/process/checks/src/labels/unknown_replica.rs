@@ -93,7 +93,8 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
             )
             .in_flags_of(query)
         }));
-        let (known, mut groups) = (replica_labels(query), BTreeMap::<(String, Labels), Vec<Server<'_>>>::new());
+        let known = replica_labels(query);
+        let mut groups = BTreeMap::<(String, Labels), Vec<Server<'_>>>::new();
         for server in installation.servers().filter(|(sidecar, _)| installation.reads(query, sidecar)) {
             let own = without(&server.1.labels, &known);
             for label in own.keys() {

@@ -13,7 +13,9 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
     let all = installation.queries().filter_map(|(service, query)| Some((service, query.metrics.as_ref()?)));
     let findings = all.flat_map(|(service, metrics)| {
         metrics.largest.iter().filter_map(move |metric| {
-            let (name, series, before) = (&metric.name, metric.series, metric.day_before?);
+            let name = &metric.name;
+            let series = metric.series;
+            let before = metric.day_before?;
             let is_fast = series.saturating_sub(before) >= before.max(MIN_SERIES).max(metrics.series / 100 * MIN_SHARE);
             let finding = Finding::new(Warning,
                 format!("The metric {name} has grown from {before} to {series} series within a day."),

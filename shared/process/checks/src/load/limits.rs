@@ -14,7 +14,8 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
         let value = owner
             .map(|owner| owner.flag(hit.flag.trim_start_matches('-')))
             .filter(|value| !value.is_empty() && !value.starts_with('<'));
-        let (flag, value) = (&hit.flag, value.map(|value| format!("={value}")).unwrap_or_default());
+        let flag = &hit.flag;
+        let value = value.map(|value| format!("={value}")).unwrap_or_default();
         let other =
             if service.query.is_some() { "narrow the queries that the page Queries lists" } else { "send less" };
         Finding::new(

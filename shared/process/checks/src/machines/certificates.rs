@@ -12,8 +12,8 @@ const NOTICE: i64 = 7 * DAY;
 fn run(installation: &Installation<'_>) -> Vec<Finding> {
     let all = installation.processes().flat_map(|service| service.certificates.iter().map(move |one| (service, one)));
     let findings = all.filter_map(|(service, certificate)| {
-        let (purpose, left) =
-            (&certificate.purpose, certificate.expires.unwrap_or(i64::MAX).saturating_sub(installation.now));
+        let purpose = &certificate.purpose;
+        let left = certificate.expires.unwrap_or(i64::MAX).saturating_sub(installation.now);
         let end = || rfc3339_seconds(certificate.expires.unwrap_or_default());
         let (severity, summary, since) = match left {
             ..=0 => (Critical, format!("The {purpose} certificate has expired at {}.", end()), certificate.expires),

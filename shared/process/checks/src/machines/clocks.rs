@@ -35,7 +35,8 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
             return None;
         }
         let unit = if ahead.saturating_abs() < 5 * MINUTE { 10_000 } else { MINUTE };
-        let (amount, side) = (duration(ahead.saturating_abs().saturating_add(unit / 2) / unit * unit), if ahead > 0 { "ahead" } else { "behind" });
+        let amount = duration(ahead.saturating_abs().saturating_add(unit / 2) / unit * unit);
+        let side = if ahead > 0 { "ahead" } else { "behind" };
         let finding = Finding::new(if ahead.saturating_abs() >= HARMFUL { Critical } else { Warning },
             format!("The clock of {owner} is about {amount} {side}."),
             "Samples get wrong times, queries for the present miss the newest samples, and delays and retentions are shifted.",

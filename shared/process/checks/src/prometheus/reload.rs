@@ -7,7 +7,8 @@ pub(crate) const CHECK: Check = Check { id: "prometheus-reload", run };
 
 fn run(installation: &Installation<'_>) -> Vec<Finding> {
     let findings = installation.servers().filter_map(|(sidecar, prometheus)| {
-        let (output, loaded) = (sidecar.flag("reloader.config-envsubst-file"), prometheus.flag("config.file"));
+        let output = sidecar.flag("reloader.config-envsubst-file");
+        let loaded = prometheus.flag("config.file");
         let is_reloader =
             ["reloader.config-file", "reloader.rule-dir"].iter().any(|flag| !sidecar.flag(flag).is_empty());
         let file_name = |path| std::path::Path::file_name(std::path::Path::new(path));

@@ -155,7 +155,8 @@ fn explicitly_trusted_certificates_can_be_self_signed() {
     handshake_with_files(&trusts("server"), &mutual("client")).unwrap();
     assert!(handshake_with_files(&trusts("other"), &mutual("client")).unwrap_err().starts_with("client: "));
     assert!(handshake_with_files(&trusts("server"), &mutual("other")).unwrap_err().starts_with("server: "));
-    let (client, files) = (trusts("server").load().unwrap(), mutual("client").load().unwrap());
+    let client = trusts("server").load().unwrap();
+    let files = mutual("client").load().unwrap();
     assert!(handshake_with("elsewhere", Arc::new(client), Arc::new(files)).unwrap_err().contains("elsewhere"));
     own("server", 2001);
     assert!(handshake_with_files(&trusts("server"), &mutual("client")).unwrap_err().to_lowercase().contains("expired"));
@@ -387,7 +388,8 @@ async fn changed_files_are_reloaded_unless_invalid() {
         key: Some(dir.join("client.key").into()),
         ..client(dir)
     };
-    let (server, client) = (mutual.watch().unwrap(), files.watch().unwrap());
+    let server = mutual.watch().unwrap();
+    let client = files.watch().unwrap();
     handshake(client.current(), server.current()).unwrap();
     assert_eq!(server.state().not_after(), Some(2_208_988_800));
     assert!(!server.refresh());

@@ -301,7 +301,9 @@ impl<'a> MapAccess<'a> for Map<'a> {
     type Error = Fault;
 
     fn next_key_seed<K: DeserializeSeed<'a>>(&mut self, seed: K) -> Result<Option<K::Value>, Fault> {
-        let (parent, fields, has_others) = (self.parent, self.fields, self.has_others);
+        let parent = self.parent;
+        let fields = self.fields;
+        let has_others = self.has_others;
         let given = |entry: &&KeyValue| match fields.is_some_and(|fields| fields.contains(&entry.key.as_str())) {
             true => !parent.of(&entry.value).is_absent(),
             false => !has_others && !parent.taken.contains(&entry.key.as_str()),

@@ -150,7 +150,9 @@ impl Otlp {
         let files = files.watch().map_err(|error| error.to_string())?;
         let name = self.tls_config.server_name.clone().unwrap_or_else(|| host.clone());
         let connect = tower::service_fn(move |_: Uri| {
-            let (files, name, host) = (Arc::clone(&files), name.clone(), host.clone());
+            let files = Arc::clone(&files);
+            let name = name.clone();
+            let host = host.clone();
             async move { connect(&files, name, &host, port).await.map(TokioIo::new) }
         });
         Ok(endpoint.connect_with_connector_lazy(connect))

@@ -84,7 +84,8 @@ fn is_of(meta: &BlockMeta, labels: &Labels) -> bool {
 /// Returns whether the blocks in `known` have all samples of a block. After a deletion of series, Prometheus writes a block with a new
 /// source, which only its parent connects with the original.
 pub(super) fn is_covered(meta: &BlockMeta, known: &BTreeSet<BlockId>) -> bool {
-    let (sources, parents) = (&meta.compaction.sources, &meta.compaction.parents);
+    let sources = &meta.compaction.sources;
+    let parents = &meta.compaction.parents;
     known.contains(&meta.ulid)
         || !sources.is_empty() && sources.iter().all(|source| known.contains(source))
         || !parents.is_empty() && parents.iter().all(|parent| known.contains(&parent.ulid))

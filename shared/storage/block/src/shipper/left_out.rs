@@ -31,7 +31,8 @@ pub enum Reason {
 
 impl fmt::Display for LeftOut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (from, to) = (rfc3339(self.range.mint), rfc3339(self.range.maxt.saturating_add(1)));
+        let from = rfc3339(self.range.mint);
+        let to = rfc3339(self.range.maxt.saturating_add(1));
         match self.reason {
             Reason::Gap => write!(f, "the blocks after {} (about {from} to {to}) are not uploaded: ", self.block)?,
             _ => write!(f, "block {} ({from} to {to}) is not uploaded: ", self.block)?,

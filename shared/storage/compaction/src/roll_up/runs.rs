@@ -156,11 +156,13 @@ impl Runs {
         self.symbols.write(&mut tables)?;
         let [table, copy] = tables;
         let mut positions = Positions::new(copy);
-        let (mut writer, mut heads) = (writer.start(table, folder, budget)?, BinaryHeap::new());
+        let mut writer = writer.start(table, folder, budget)?;
+        let mut heads = BinaryHeap::new();
         for run in 0..self.runs.len() {
             heads.extend(self.next(run)?);
         }
-        let (mut pieces, mut parts) = (Vec::new(), 0);
+        let mut pieces = Vec::new();
+        let mut parts = 0;
         while let Some(Reverse((labels, run, chunks))) = heads.pop() {
             heads.extend(self.next(run)?);
             take_pieces(chunks, &mut pieces)?;

@@ -163,7 +163,8 @@ impl Totals {
         if !Column::Sum.exists_for(metric) {
             return Ok(());
         }
-        let (is_read, chunks) = (opened.is_some(), opened.map_or_else(|| joiner.open(pieces), Ok)?);
+        let is_read = opened.is_some();
+        let chunks = opened.map_or_else(|| joiner.open(pieces), Ok)?;
         // Counters are adjusted where the replica changes, and downsampled data have an aggregate for each function.
         let is_raw = !chunks.iter().any(AggrChunk::is_downsampled);
         if !is_read || !is_raw || chunks.iter().any(|chunk| chunk.source != chunks[0].source) {
@@ -212,7 +213,8 @@ impl Totals {
     fn add_extremes(&mut self, mut times: &[i64], mut values: &[f64]) {
         while let Some(end) = times.first().copied().map(window_of) {
             let count = times.iter().take_while(|t| **t <= end).count();
-            let (mut min, mut max) = (f64::INFINITY, f64::NEG_INFINITY);
+            let mut min = f64::INFINITY;
+            let mut max = f64::NEG_INFINITY;
             for value in values[..count].iter().copied() {
                 (min, max) = (if value < min { value } else { min }, if value > max { value } else { max });
             }

@@ -29,7 +29,8 @@ async fn ask(world: &World, range: TimeRange) -> (Vec<i64>, bool) {
     let store = JournalStore::new(world.member(0).unwrap(), AnswerLimits::default(), 0);
     let request = SelectRequest::new(range, vec![Matcher::equal("tenant_id", "a")]);
     let frames: Vec<Frame> = store.select(request).await.unwrap().try_collect().await.unwrap();
-    let (mut samples, mut has_warning) = (Samples::default(), false);
+    let mut samples = Samples::default();
+    let mut has_warning = false;
     for frame in frames {
         let Frame::Series(series) = frame else {
             has_warning = true;
@@ -48,7 +49,8 @@ async fn a_bucket_that_refuses_writes_is_reported_while_senders_wait() {
     for is_repaired in [true, false] {
         let (world, _process) = single().await;
         world.lock().refuses_writes = true;
-        let (sender, member) = (tokio::spawn(send(Arc::clone(&world), START + 3)), world.member(0).unwrap());
+        let sender = tokio::spawn(send(Arc::clone(&world), START + 3));
+        let member = world.member(0).unwrap();
         sleep(Duration::from_secs(5)).await;
         assert_eq!(member.problems(), [""; 0], "a short fault only delays the responses");
         sleep(Duration::from_secs(300)).await;
@@ -103,7 +105,8 @@ async fn a_backlog_is_written_at_the_speed_of_a_slow_line_or_bucket() {
 async fn a_member_whose_clocks_have_stopped_does_not_pass_as_current() {
     for is_away in [false, true] {
         let (world, _process) = single().await;
-        let (member, later) = (world.member(0).unwrap(), START + BLOCK_DURATION / 2);
+        let member = world.member(0).unwrap();
+        let later = START + BLOCK_DURATION / 2;
         sleep(Duration::from_secs(2)).await;
         member.progress.subscribe().changed().await.unwrap();
         send(Arc::clone(&world), later).await;
@@ -195,7 +198,8 @@ async fn a_year_of_cuts_and_restarts_leaves_nothing_behind() {
 #[tokio::test(start_paused = true)]
 async fn a_month_in_one_request_needs_one_entry_of_the_catalog_for_each_window() {
     let (world, _process) = single().await;
-    let (member, started) = (world.member(0).unwrap(), tokio::time::Instant::now());
+    let member = world.member(0).unwrap();
+    let started = tokio::time::Instant::now();
     member
         .write_all((1..=360).map(|back| (crate::window_of(START) - back * BLOCK_DURATION, Batch::default())).collect())
         .await
@@ -242,7 +246,8 @@ async fn blocks_wait_for_owners_that_are_behind() {
 #[tokio::test(start_paused = true)]
 async fn a_cut_that_is_closed_early_leaves_the_memory_before_the_end_of_its_window() {
     let (world, _process) = single().await;
-    let (member, time) = (world.member(0).unwrap(), START + 10 * BLOCK_DURATION);
+    let member = world.member(0).unwrap();
+    let time = START + 10 * BLOCK_DURATION;
     send(Arc::clone(&world), time).await;
     let since = member.now() + 1;
     member.close_early(since, &[]).await.unwrap();
@@ -262,7 +267,8 @@ async fn a_member_does_not_wait_for_a_round_trip_for_each_slot() {
     let (world, mut processes) = group().await;
     send(Arc::clone(&world), START).await;
     sleep(Duration::from_secs(3)).await;
-    let (latency, before) = (Duration::from_millis(200), times(&world.member(0).unwrap().head));
+    let latency = Duration::from_millis(200);
+    let before = times(&world.member(0).unwrap().head);
     world.lock().export_latency = Some(latency);
     processes[0] = start(&world, 0, share(0));
     sleep(latency * share(0).len() / 4).await;
@@ -275,7 +281,8 @@ async fn ended_series_of_an_explosion_leave_all_members_early_and_answers_say_so
     for (tenant, label, is_evicted) in [("a", "n", true), ("b", "n", false), ("a", "other", false)] {
         let (world, _processes) = group().await;
         let member = world.member(0).unwrap();
-        let (time, members) = (member.now(), || (0..MEMBERS).map(|member| world.member(member).unwrap()));
+        let time = member.now();
+        let members = || (0..MEMBERS).map(|member| world.member(member).unwrap());
         send_in_series(Arc::clone(&world), time - 2, "ends".to_owned()).await;
         send_in_series(Arc::clone(&world), time - 1, "goes on".to_owned()).await;
         let growth = Growth::Label { metric: String::new(), label: label.to_owned() };

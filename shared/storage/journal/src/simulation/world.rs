@@ -238,7 +238,8 @@ impl Storage for Access {
     }
 
     async fn create(&self, key: &str, bytes: Bytes) -> Result<bool> {
-        let (is_entry, is_marker) = (key.starts_with(CATALOG), bytes == end_marker());
+        let is_entry = key.starts_with(CATALOG);
+        let is_marker = bytes == end_marker();
         if is_marker && self.lacks(Safeguard::EndMarkers) {
             return Ok(true);
         }
@@ -326,7 +327,8 @@ impl Blocks for Access {
     }
 
     async fn write(&self, _: &str, cut: &Cut, slots: Vec<Bytes>) -> Result<BTreeMap<BlockId, u64>> {
-        let (head, cut) = (Head::new(0), cut.number);
+        let head = Head::new(0);
+        let cut = cut.number;
         slots.iter().try_for_each(|records| head.add(cut, records, Slots::ALL).map(drop))?;
         let samples = times(&head);
         let upload = move |state: &mut State| {

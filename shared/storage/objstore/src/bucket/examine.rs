@@ -33,13 +33,15 @@ pub enum Rights {
 impl Bucket {
     /// Returns the facts that need no request.
     pub fn facts(&self) -> facts::Bucket {
-        let (name, prefix) = (self.shared.name.clone(), self.prefix.to_string());
+        let name = self.shared.name.clone();
+        let prefix = self.prefix.to_string();
         facts::Bucket { name, prefix, clock_ahead: self.clock.ahead(), ..facts::Bucket::default() }
     }
 
     /// Adds this bucket to the reports of a service that needs `rights`.
     pub fn report_to(&self, reporter: &Reporter, rights: Rights) {
-        let (bucket, last) = (self.purpose(Purpose::Tools), Arc::new(Mutex::new(None::<(Instant, facts::Bucket)>)));
+        let bucket = self.purpose(Purpose::Tools);
+        let last = Arc::new(Mutex::new(None::<(Instant, facts::Bucket)>));
         // A service that may not delete leaves its object, and overwrites it the next time.
         let host: String =
             reporter.identity().host.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '-').collect();
@@ -47,7 +49,9 @@ impl Bucket {
         let own = if self.shared.store.folder.is_some() { &reporter.identity().id } else { &host };
         let key = format!("{FOLDER}/probe-{own}");
         reporter.add("the bucket", move |inquiry| {
-            let (bucket, last, key) = (bucket.clone(), Arc::clone(&last), key.clone());
+            let bucket = bucket.clone();
+            let last = Arc::clone(&last);
+            let key = key.clone();
             async move {
                 let mut last = last.lock().await;
                 let is_current = |(at, known): &&(Instant, facts::Bucket)| match (inquiry.request.fresh, &known.failure) {

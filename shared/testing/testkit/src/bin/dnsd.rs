@@ -50,7 +50,8 @@ fn five() -> u32 {
 }
 
 fn arguments() -> anyhow::Result<(SocketAddr, PathBuf)> {
-    let (mut listen, mut records) = (None, None);
+    let mut listen = None;
+    let mut records = None;
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         let (flag, value) = match arg.split_once('=') {
@@ -89,7 +90,8 @@ fn apply(server: &DnsServer, text: &[u8], known: &mut BTreeSet<String>) -> anyho
 async fn main() -> anyhow::Result<()> {
     let (listen, path) = arguments()?;
     let server = DnsServer::start_at(listen).await?;
-    let (mut served, mut known) = (Vec::new(), BTreeSet::new());
+    let mut served = Vec::new();
+    let mut known = BTreeSet::new();
     let mut announced = false;
     loop {
         match std::fs::read(&path) {

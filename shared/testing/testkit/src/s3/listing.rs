@@ -24,14 +24,16 @@ impl FolderListing {
         let url = reqwest::Url::parse(&format!("s3:?{}", uri.query()?)).ok()?;
         let mut params = BTreeMap::from_iter(url.query_pairs().into_owned());
         params.remove("list-type")?;
-        let (prefix, after) = (params.remove("prefix")?, params.remove("continuation-token").unwrap_or_default());
+        let prefix = params.remove("prefix")?;
+        let after = params.remove("continuation-token").unwrap_or_default();
         let bucket = self.0.join(uri.path().trim_matches('/'));
         (params.is_empty() && prefix.ends_with('/') && bucket.is_dir()).then_some((bucket, prefix, after))
     }
 }
 
 fn page(bucket: &Path, prefix: String, after: &str) -> ListObjectsV2Output {
-    let (mut folders, mut files) = (vec![prefix], BTreeMap::new());
+    let mut folders = vec![prefix];
+    let mut files = BTreeMap::new();
     while let Some(folder) = folders.pop() {
         // Other requests may delete objects meanwhile.
         for entry in std::fs::read_dir(bucket.join(&folder)).into_iter().flatten().flatten() {

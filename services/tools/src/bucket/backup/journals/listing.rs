@@ -121,7 +121,8 @@ pub(super) async fn journals(bucket: &Bucket) -> anyhow::Result<BTreeMap<String,
     // Each segment is larger.
     let marker_size = farview_journal::end_marker().len() as u64;
     for (folder, journal) in &mut all {
-        let (logs, last) = (format!("{folder}/logs"), journal.catalog.last().and_then(|key| key.rsplit('/').next()));
+        let logs = format!("{folder}/logs");
+        let last = journal.catalog.last().and_then(|key| key.rsplit('/').next());
         // All numbers have ten digits.
         for object in bucket.list(&logs).await?.into_iter().filter(|object| object.key.rsplit('/').nth(1) <= last) {
             journal.end_markers.extend((object.size == marker_size).then(|| object.key.clone()));

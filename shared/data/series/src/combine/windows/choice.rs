@@ -33,7 +33,8 @@ impl Choice {
             // The sort is stable, so the pieces of a window stay in order of preference.
             coarse.sort_by_key(|piece| piece.span.maxt.div_euclid(resolution));
             let all_finer = std::mem::take(&mut choice.pieces);
-            let (mut finer, mut coarse) = (&all_finer[..], &coarse[..]);
+            let mut finer = &all_finer[..];
+            let mut coarse = &coarse[..];
             while let Some(first) = coarse.first() {
                 let window = window_at(first.span.maxt, resolution);
                 choice.pieces.extend_from_slice(take(&mut finer, |t| t < window.mint));
@@ -206,7 +207,8 @@ fn add_late(sources: &Sources<'_>, finer: &[Piece], coarse: &[Piece], full: f64,
             && best.binary_search_by_key(&(piece.track, piece.at), |taken| (taken.track, taken.at)).is_err()
     };
     let chosen = count(best);
-    let (mut late, mut is_uncertain) = (Vec::new(), false);
+    let mut late = Vec::new();
+    let mut is_uncertain = false;
     for other in [finer].into_iter().chain(coarse.chunk_by(|a, b| a.track == b.track)) {
         let omitted: Vec<Piece> = other.iter().filter(is_omitted).copied().collect();
         let (Some(first), Some(last)) = (omitted.first(), omitted.last()) else { continue };
@@ -285,7 +287,8 @@ fn is_copy(sources: &Sources<'_>, a: &[Piece], b: &[Piece]) -> bool {
             _ => 0.0,
         }
     };
-    let (x, y) = (aggregate(a), aggregate(b));
+    let x = aggregate(a);
+    let y = aggregate(b);
     // The order of the additions changes the last digits of a sum, and all of them if it is close to 0.
     let differs = (x - y).abs() > 1e-9 * x.abs().max(1.0);
     count(a) == count(b) && !differs
@@ -294,7 +297,8 @@ fn is_copy(sources: &Sources<'_>, a: &[Piece], b: &[Piece]) -> bool {
 /// Appends the pieces of a track. If the scrape interval is longer than a window, replicas have their samples in different windows. These
 /// are only used where the preferred replicas have a gap.
 fn add_candidates(sources: &Sources<'_>, track: usize, out: &mut Vec<Piece>) {
-    let (pieces, resolution) = (&sources.tracks[track].pieces, sources.tracks[track].resolution);
+    let pieces = &sources.tracks[track].pieces;
+    let resolution = sources.tracks[track].resolution;
     let sparse = pieces.windows(2).filter(|pair| pair[0].count == 1.0 && pair[1].count == 1.0);
     let mut distances: Vec<i64> = sparse.map(|pair| pair[1].span.maxt.saturating_sub(pair[0].span.maxt)).collect();
     distances.sort_unstable();

@@ -34,13 +34,15 @@ pub(crate) fn read<'a>(
 }
 
 fn read_all<'a>(chunks: impl Iterator<Item = &'a AggrChunk>, reading: Reading, out: &mut Samples) -> Option<()> {
-    let (mut total, mut source) = (CounterTotal::default(), None);
+    let mut total = CounterTotal::default();
+    let mut source = None;
     // The last millisecond of the last window.
     let mut covered = i64::MIN;
     for chunk in chunks {
         let ChunkData::Aggregated(parts) = &chunk.data else { return None };
         parts.iter().all(|part| part.encoding == Encoding::Xor).then_some(())?;
-        let (begin, first_window) = (out.timestamps.len(), out.windows.len());
+        let begin = out.timestamps.len();
+        let first_window = out.windows.len();
         parts.count.as_ref()?.decode(TimeRange::ALL, out).ok()?;
         let times = &out.timestamps[begin..];
         let start = parts.start(*times.first()?)?;

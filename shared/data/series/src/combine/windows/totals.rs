@@ -63,9 +63,11 @@ fn totals<V: CounterValue>(
     let convert = |track: usize| {
         let columns = &sources.tracks[track].columns;
         let shows_resets = track == RAW && sources.reading == Reading::Resets;
-        let (mut counter, mut first) = (CounterTotal::default(), None);
-        let (mut times, mut totals, mut resets) =
-            (Vec::with_capacity(columns.len()), Vec::with_capacity(columns.len()), Vec::new());
+        let mut counter = CounterTotal::default();
+        let mut first = None;
+        let mut times = Vec::with_capacity(columns.len());
+        let mut totals = Vec::with_capacity(columns.len());
+        let mut resets = Vec::new();
         let mut values: Vec<(V, bool)> = Vec::with_capacity(columns.len());
         for at in 0..columns.len() {
             let Some(value) = value(columns, at) else { continue };
@@ -120,7 +122,8 @@ fn join<V: CounterValue>(
                 earlier[other] = Some((before, offset.take()));
                 let may_lag = !sources.is_same_replica(other, piece.track);
                 let after = |growth: V| Some(total.plus(&growth).minus(&own.totals[at]));
-                let ((old, is_old_raw), (new, _)) = (&totals[other].values[before], &own.values[at]);
+                let (old, is_old_raw) = &totals[other].values[before];
+                let (new, _) = &own.values[at];
                 let continues = |(used, offset): &(usize, Option<V>)| {
                     // The other sources may not have been read for the time before the range.
                     !may_lag
@@ -191,7 +194,8 @@ impl<V: CounterValue> Point<'_, V> {
             return Some((high.clone(), 0));
         }
         let before = after.checked_sub(1)?;
-        let (low, width) = (&self.totals[before], self.times[after] - self.times[before]);
+        let low = &self.totals[before];
+        let width = self.times[after] - self.times[before];
         let part = (t - self.times[before]) as f64 / width as f64;
         Some((low.plus(&high.minus(low).times(part)), width))
     }

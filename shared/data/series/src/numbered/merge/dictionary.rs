@@ -50,7 +50,8 @@ impl Dictionary {
     #[inline(never)]
     pub(super) fn number(&mut self, source: &Texts, label: u32) -> u32 {
         let text @ (name, _) = source.get(label);
-        let (texts, hasher) = (&mut self.texts, &self.hasher);
+        let texts = &mut self.texts;
+        let hasher = &self.hasher;
         let hash = hasher.hash_one(text);
         if let Some(number) = self.numbers.find(hash, |number| texts.get(*number) == text) {
             return *number;

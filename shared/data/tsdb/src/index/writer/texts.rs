@@ -72,7 +72,8 @@ impl<B: Scratch> SymbolTable<B> {
     /// # Errors
     /// [`IndexWriteError::UnknownSymbol`] if the table lacks it.
     pub fn find(&self, text: &str) -> Result<u32, IndexWriteError> {
-        let (mut from, mut to) = (0, self.len());
+        let mut from = 0;
+        let mut to = self.len();
         while from < to {
             let middle = from + (to - from) / 2;
             match without_prefix(&self.encoded(middle)?).cmp(text.as_bytes()) {

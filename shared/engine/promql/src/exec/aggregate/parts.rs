@@ -74,9 +74,11 @@ pub(super) fn plans(query: &str, expr: &Expr, aggregate: &Aggregate) -> Vec<Plan
             _,
         ) => (Merge::Reapply, whole()),
         (AggregateOp::TopK | AggregateOp::BottomK, Some(k)) => {
-            let (before, after) = (Span { end: k.span.start, ..span }, Span { start: k.span.end, ..span });
+            let before = Span { end: k.span.start, ..span };
+            let after = Span { start: k.span.end, ..span };
             // Request one more series, but none if k is less than 1.
-            let (plus, end) = ((Some(") + (("), k.span), (Some(") >= bool 1)"), k.span));
+            let plus = (Some(") + (("), k.span);
+            let end = (Some(") >= bool 1)"), k.span);
             let own = (None, k.span);
             let one_more = [(None, before), (Some("("), k.span), own, plus, own, end, (None, after)];
             (Merge::Best, Rewritten::new(query, one_more))

@@ -29,7 +29,8 @@ pub(super) fn build<'a>(
     let swapped = matching.cardinality == Cardinality::OneToMany;
     let (many, one) = if swapped { (rhs, lhs) } else { (lhs, rhs) };
     // Prometheus swaps the operands, but not their fill values.
-    let (fill_many, fill_one) = (matching.fill_left, matching.fill_right);
+    let fill_many = matching.fill_left;
+    let fill_one = matching.fill_right;
     let keeps_name = keeps_name(binary);
     let delayed_name_removal = run.options().delayed_name_removal;
     Box::new(Join {
@@ -333,7 +334,8 @@ impl Join<'_> {
         let mut out = Column::new(Labels::empty(), self.count);
         let mut matched = Bits::none(self.count);
         for k in steps.iter() {
-            let (a, b) = (Operand::at(many, k), partner.operand(k));
+            let a = Operand::at(many, k);
+            let b = partner.operand(k);
             let (x, y) = if self.swapped { (b, a) } else { (a, b) };
             let Some((point, keep)) = point::apply(self.binary.op, x, y, &mut |note| run.note(self.span, note)) else {
                 continue;

@@ -50,7 +50,9 @@ fn seconds(from: i64, to: i64) -> f64 {
 }
 
 fn weights(times: &[i64], windows: &[Window], is_counter: bool) -> Vec<Weight> {
-    let (mut windows, mut total, mut before) = (windows.iter().peekable(), 0.0, None);
+    let mut windows = windows.iter().peekable();
+    let mut total = 0.0;
+    let mut before = None;
     let weight = |t: &i64| {
         while windows.next_if(|window| window.t < *t).is_some() {}
         let window = windows.next_if(|window| window.t == *t);
@@ -99,7 +101,8 @@ pub(super) fn evaluate(task: &Task, samples: &Samples, out: &mut Column, finding
     let falls = |i: &usize| task.function.is_counter() && samples.values[*i] < samples.values[*i - 1];
     let resets: Vec<usize> = (1..floats.len()).filter(falls).collect();
     histogram::each_value(task, samples, out, findings, |super::Window { k, lo, hi, hlo, hhi }, findings| {
-        let (weights, values) = (&floats[lo..hi], &samples.values[lo..hi]);
+        let weights = &floats[lo..hi];
+        let values = &samples.values[lo..hi];
         let is_mixed = lo < hi && hlo < hhi;
         let value = match task.function {
             RangeFn::Count => count(weights) + count(&histograms[hlo..hhi]),
@@ -150,7 +153,8 @@ fn interpolated(
     total: impl Fn(usize) -> f64,
 ) -> Option<(Range<usize>, f64)> {
     let end = task.windows.end(k);
-    let (start, time) = (end.saturating_sub(task.windows.range), |at: usize| all[at].span.maxt);
+    let start = end.saturating_sub(task.windows.range);
+    let time = |at: usize| all[at].span.maxt;
     // Returns the total at `t`, if the window of sample `at` has begun by then.
     let total_at = |t: i64, at: usize| {
         let before = at.checked_sub(1).filter(|_| all.get(at).is_some_and(|own| own.span.mint <= t))?;
@@ -160,11 +164,13 @@ fn interpolated(
                 + (total(at) - total(before)) * (seconds(begin, t) / seconds(begin, time(at))).clamp(0.0, 1.0),
         )
     };
-    let (from, to) = (total_at(start, within.start), total_at(end, within.end));
+    let from = total_at(start, within.start);
+    let to = total_at(end, within.end);
     if !task.function.is_counter() || within.is_empty() || from.is_none() && to.is_none() {
         return None;
     }
-    let (first, last) = (within.start, within.end - 1);
+    let first = within.start;
+    let last = within.end - 1;
     // The total before a gap is outside of the range, and so is the growth across that gap.
     if from.is_some() && all[first].span.mint.saturating_sub(time(first - 1)) > all[first].resolution.max(1) {
         return None;
@@ -179,7 +185,8 @@ fn interpolated(
     if exists_throughout && task.windows.range < resolution.saturating_mul(LONG_RANGE) {
         return None;
     }
-    let (from, to) = (from.unwrap_or_else(|| total(first)), to.unwrap_or_else(|| total(last)));
+    let from = from.unwrap_or_else(|| total(first));
+    let to = to.unwrap_or_else(|| total(last));
     let beyond = |distance: f64| if exists_throughout { distance } else { distance.min(interval / 2.0) };
     let covered =
         Covered { sampled: seconds(start, end) - before - after, to_start: beyond(before), to_end: beyond(after) };
@@ -220,7 +227,8 @@ fn mean(weights: &[Weight], value: impl Fn(usize) -> f64) -> f64 {
 /// Calculates a weighted linear regression. Returns the slope per second and the value at `origin` (ms).
 fn regression(weights: &[Weight], values: &[f64], origin: i64) -> Option<(f64, f64)> {
     let [first, _, ..] = values else { return None };
-    let (x, y) = (mean(weights, |i| weights[i].middle(origin)), mean(weights, |i| values[i] - first));
+    let x = mean(weights, |i| weights[i].middle(origin));
+    let y = mean(weights, |i| values[i] - first);
     let dx = |i: usize| weights[i].middle(origin) - x;
     let slope = mean(weights, |i| dx(i) * (values[i] - first - y)) / mean(weights, |i| dx(i) * dx(i));
     Some((slope, first + y - slope * x))

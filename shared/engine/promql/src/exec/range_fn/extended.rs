@@ -98,7 +98,8 @@ pub(super) fn evaluate(task: &Task, samples: &Samples, out: &mut Column, finding
             continue;
         }
         if histograms.is_empty() {
-            let (times, values) = (&samples.timestamps[floats.clone()], &samples.values[floats]);
+            let times = &samples.timestamps[floats.clone()];
+            let values = &samples.values[floats];
             if let Some(value) = evaluate_window(task, times, values, end, findings) {
                 out.set(k, value);
             }
@@ -272,7 +273,8 @@ fn between<T: Quantity>(
     counter: bool,
     findings: &mut Findings,
 ) -> Result<T, HistogramError> {
-    let (a, b) = (&values[i], &values[i + 1]);
+    let a = &values[i];
+    let b = &values[i + 1];
     if !a.goes_with(b) {
         return Err(HistogramError::MixedSchemas);
     }
@@ -296,12 +298,14 @@ pub(crate) fn instant(windows: Windows, lookback: i64, samples: &Samples, out: &
             findings.mixed_types = true;
             continue;
         }
-        let (times, values) = (&samples.timestamps[floats.clone()], &samples.values[floats]);
+        let times = &samples.timestamps[floats.clone()];
+        let values = &samples.values[floats];
         if let Some(value) = at(times, values, t, false, &mut findings) {
             findings.samples += 1;
             out.set(k, value);
         }
-        let (times, values) = (&samples.histogram_timestamps[histograms.clone()], &samples.histograms[histograms]);
+        let times = &samples.histogram_timestamps[histograms.clone()];
+        let values = &samples.histograms[histograms];
         let counter = values.iter().all(|h| h.counter_reset_hint != CounterResetHint::Gauge);
         if let Some(value) = at(times, values, t, counter, &mut findings) {
             findings.samples += 1;
@@ -331,7 +335,8 @@ pub(crate) fn points(windows: Windows, extension: Extension, lookback: i64, samp
     let task =
         Task { function: RangeFn::Delta, windows, params: Vec::new(), start_timestamps: false, extension, lookback };
     let (floats, _) = sample_ranges(windows, extension, lookback, samples, 0);
-    let (times, values) = (&samples.timestamps[floats.clone()], &samples.values[floats]);
+    let times = &samples.timestamps[floats.clone()];
+    let values = &samples.values[floats];
     let end = windows.end(0);
     let start = end.saturating_sub(windows.range);
     let Some((first, last)) = ends(&task, times, end) else { return Default::default() };

@@ -18,7 +18,8 @@ pub(super) fn evaluate(
     out: &mut Column,
     findings: &mut Findings,
 ) {
-    let (times, values) = (&samples.timestamps[..], &samples.values[..]);
+    let times = &samples.timestamps[..];
+    let values = &samples.values[..];
     let windows = task.windows;
     let mut seen = 0;
     // Evaluates an expression for each window and sets its step to the result.
@@ -36,7 +37,8 @@ pub(super) fn evaluate(
         RangeFn::Rate | RangeFn::Increase | RangeFn::Delta => seen = rates(task, samples, layouts, out, findings),
         RangeFn::Changes => {
             let prefix = prefix_count(values, |i| {
-                let (a, b) = (values[i - 1], values[i]);
+                let a = values[i - 1];
+                let b = values[i];
                 a != b && !(a.is_nan() && b.is_nan())
             });
             each!(|k, lo, hi| Some(f64::from(prefix[hi - 1] - prefix[lo])));
@@ -97,7 +99,8 @@ fn restarted(task: &Task, samples: &Samples, i: usize) -> bool {
 /// the same position relative to their samples as the previous one. They use the same extrapolation factor, so no
 /// division is needed.
 fn rates(task: &Task, samples: &Samples, layouts: &mut Layouts, out: &mut Column, findings: &mut Findings) -> u64 {
-    let (times, values) = (&samples.timestamps[..], &samples.values[..]);
+    let times = &samples.timestamps[..];
+    let values = &samples.values[..];
     let windows = task.windows;
     let counter = task.function.is_counter();
     let starts = if task.start_timestamps && counter { &samples.start_timestamps[..] } else { &[] };
@@ -117,14 +120,18 @@ fn rates(task: &Task, samples: &Samples, layouts: &mut Layouts, out: &mut Column
     let resets: Vec<usize> = (1..values.len()).filter(fell).collect();
     let overlap = (1..starts.len()).filter(|i| overlaps((starts[i - 1], times[i - 1]), starts[*i]));
     let overlap: Vec<usize> = overlap.collect();
-    let (mut reset, mut seen) = (0, 0);
+    let mut reset = 0;
+    let mut seen = 0;
     // The position of the last window relative to its samples, the time that these cover, and the resulting factor.
-    let (mut last, mut covered, mut usual) = ((0, 0, 0), Covered::default(), 0.0);
+    let mut last = (0, 0, 0);
+    let mut covered = Covered::default();
+    let mut usual = 0.0;
     each_float_window(windows, times, |k, lo, hi| {
         let n = hi - lo;
         seen += n as u64;
         let end = windows.end(k);
-        let (first_t, last_t) = (times[lo], times[hi - 1]);
+        let first_t = times[lo];
+        let last_t = times[hi - 1];
         let counter_start = starts.get(lo).copied().filter(|t| *t != 0 && *t > end - windows.range && *t < first_t);
         if n < 2 && counter_start.is_none() {
             return;
@@ -161,9 +168,11 @@ fn last_two(task: &Task, samples: &Samples, lo: usize, hi: usize) -> Option<f64>
     if hi - lo < 2 {
         return None;
     }
-    let (i, is_rate) = (hi - 1, task.function == RangeFn::Irate);
+    let i = hi - 1;
+    let is_rate = task.function == RangeFn::Irate;
     let interval = samples.timestamps[i] - samples.timestamps[i - 1];
-    let (now, before) = (samples.values[i], samples.values[i - 1]);
+    let now = samples.values[i];
+    let before = samples.values[i - 1];
     if !is_rate {
         return Some(now - before);
     }
@@ -418,7 +427,11 @@ fn time_of(times: &[i64], values: &[f64], better: impl Fn(f64, f64) -> bool) -> 
 
 /// Calculates the variance with Welford's algorithm and compensated sums.
 fn variance(values: &[f64]) -> f64 {
-    let (mut count, mut mean, mut c_mean, mut aux, mut c_aux) = (0.0, 0.0, 0.0, 0.0, 0.0);
+    let mut count = 0.0;
+    let mut mean = 0.0;
+    let mut c_mean = 0.0;
+    let mut aux = 0.0;
+    let mut c_aux = 0.0;
     for value in values {
         count += 1.0;
         let delta = value - (mean + c_mean);
@@ -435,8 +448,10 @@ fn regression(times: &[i64], values: &[f64], origin: i64) -> (f64, f64) {
     if values.iter().all(|value| *value == first) {
         return if first.is_infinite() { (f64::NAN, f64::NAN) } else { (0.0, first) };
     }
-    let (mut x_sum, mut y_sum, mut xy_sum, mut x2_sum) =
-        (Sum::default(), Sum::default(), Sum::default(), Sum::default());
+    let mut x_sum = Sum::default();
+    let mut y_sum = Sum::default();
+    let mut xy_sum = Sum::default();
+    let mut x2_sum = Sum::default();
     for (t, y) in times.iter().zip(values) {
         let x = (t - origin) as f64 / 1_000.0;
         x_sum.add(x);
@@ -445,7 +460,10 @@ fn regression(times: &[i64], values: &[f64], origin: i64) -> (f64, f64) {
         x2_sum.add(x * x);
     }
     let n = values.len() as f64;
-    let (x, y, xy, x2) = (x_sum.value(), y_sum.value(), xy_sum.value(), x2_sum.value());
+    let x = x_sum.value();
+    let y = y_sum.value();
+    let xy = xy_sum.value();
+    let x2 = x2_sum.value();
     let covariance = xy - x * y / n;
     let variance = x2 - x * x / n;
     let slope = covariance / variance;
@@ -454,7 +472,9 @@ fn regression(times: &[i64], values: &[f64], origin: i64) -> (f64, f64) {
 
 /// Double exponential smoothing (Holt-Winters without seasonality).
 fn smoothed(values: &[f64], sf: f64, tf: f64) -> f64 {
-    let (mut s0, mut s1, mut b) = (0.0, values[0], values[1] - values[0]);
+    let mut s0 = 0.0;
+    let mut s1 = values[0];
+    let mut b = values[1] - values[0];
     for (i, value) in values.iter().enumerate().skip(1) {
         let x = sf * value;
         if i > 1 {
@@ -503,7 +523,8 @@ mod tests {
             let windows = Windows { grid, at: None, offset: 0, range: range * 7_500 };
             let [mut found, mut expected] = [(); 2].map(|()| Column::new(Labels::empty(), grid.count));
             let mut layouts = Layouts::default();
-            let (function, extension) = (if counter { RangeFn::Rate } else { RangeFn::Delta }, crate::ast::Extension::None);
+            let function = if counter { RangeFn::Rate } else { RangeFn::Delta };
+            let extension = crate::ast::Extension::None;
             let task = Task { function, windows, params: Vec::new(), start_timestamps: false, extension, lookback: 0 };
             let from = |at: usize| Samples { timestamps: times[at..].to_vec(), values: values[at..].to_vec(), ..Samples::default() };
             for earlier in [times.len() / 2, 0] {
@@ -511,9 +532,12 @@ mod tests {
             }
             let mut seen = layouts.evaluate(&task, &from(0), 7.0, &mut found);
             each_float_window(windows, &times, |k, lo, hi| {
-                let (count, result) = (hi - lo, values[hi - 1] - values[lo]);
+                let count = hi - lo;
+                let result = values[hi - 1] - values[lo];
                 seen -= count as u64;
-                let (end, first_t, last_t) = (windows.end(k), times[lo], times[hi - 1]);
+                let end = windows.end(k);
+                let first_t = times[lo];
+                let last_t = times[hi - 1];
                 let ends = Extrapolation { end, range: windows.range, first_t, last_t, count, counter_start: None };
                 if count > 1 {
                     expected.set(k, result * (ends.factor(counter.then_some((result, values[lo]))) / 7.0));
@@ -531,7 +555,8 @@ mod tests {
             let mut least = Extreme::new(|new, old| new < old);
             let mut most = Extreme::new(|new, old| new > old);
             let mut sorted = SortedWindow::default();
-            let (mut lo, mut hi) = (0, 0);
+            let mut lo = 0;
+            let mut hi = 0;
             for (step, width) in moves {
                 lo = (lo + step).min(values.len() - 1);
                 hi = (lo + width).min(values.len()).max(hi);

@@ -65,9 +65,12 @@ impl Events {
     /// Counts resets or changes over floats and histograms in order of time. A change between floats and histograms is
     /// an event too.
     fn count(task: &Task, samples: &Samples) -> Self {
-        let (times, histogram_times) = (&samples.timestamps, &samples.histogram_timestamps);
+        let times = &samples.timestamps;
+        let histogram_times = &samples.histogram_timestamps;
         let mut counts = Vec::with_capacity(samples.len());
-        let (mut f, mut h, mut total) = (0, 0, 0);
+        let mut f = 0;
+        let mut h = 0;
+        let mut total = 0;
         let mut previous: Option<(bool, usize)> = None;
         while f < times.len() || h < histogram_times.len() {
             let float = h >= histogram_times.len() || (f < times.len() && times[f] < histogram_times[h]);
@@ -99,7 +102,8 @@ impl Events {
 }
 
 fn float_event(task: &Task, samples: &Samples, before: usize, now: usize) -> bool {
-    let (a, b) = (samples.values[before], samples.values[now]);
+    let a = samples.values[before];
+    let b = samples.values[now];
     if task.function == RangeFn::Changes {
         return a != b && !(a.is_nan() && b.is_nan());
     }
@@ -129,8 +133,10 @@ fn evaluate_window(
     findings: &mut Findings,
 ) -> Option<Value> {
     let Window { k, lo, hi, hlo, hhi } = window;
-    let (times, values) = (&samples.timestamps[lo..hi], &samples.values[lo..hi]);
-    let (histogram_times, histograms) = (&samples.histogram_timestamps[hlo..hhi], &samples.histograms[hlo..hhi]);
+    let times = &samples.timestamps[lo..hi];
+    let values = &samples.values[lo..hi];
+    let histogram_times = &samples.histogram_timestamps[hlo..hhi];
+    let histograms = &samples.histograms[hlo..hhi];
     let mixed = lo < hi && hlo < hhi;
     let last_is_float = hhi == hlo || (hi > lo && times[hi - lo - 1] > histogram_times[hhi - hlo - 1]);
     let first_is_float = hhi == hlo || (hi > lo && times[0] < histogram_times[0]);
@@ -218,7 +224,8 @@ fn combined(result: Result<FloatHistogram, HistogramError>, findings: &mut Findi
 
 /// Calculates the rate of a window that contains only floats, in a series that also has histograms.
 fn float_rate(task: &Task, samples: &Samples, window: Window, findings: &mut Findings) -> Option<Value> {
-    let (lo, hi) = (window.lo, window.hi);
+    let lo = window.lo;
+    let hi = window.hi;
     let starts = &samples.start_timestamps;
     let floats = Samples {
         timestamps: samples.timestamps[lo..hi].to_vec(),
@@ -238,7 +245,8 @@ fn float_rate(task: &Task, samples: &Samples, window: Window, findings: &mut Fin
 /// Returns for each histogram the first one since which all are counters with the same schema and without a reset. The rate of such a
 /// window needs only its ends.
 fn steady_since(task: &Task, samples: &Samples) -> Vec<usize> {
-    let (all, mut since) = (&samples.histograms, 0);
+    let all = &samples.histograms;
+    let mut since = 0;
     let next = |at: usize| {
         if all[at].counter_reset_hint == CounterResetHint::Gauge {
             since = at + 1;
@@ -252,12 +260,14 @@ fn steady_since(task: &Task, samples: &Samples) -> Vec<usize> {
 
 /// Evaluates `rate`, `increase` and `delta` for histograms.
 fn rate(task: &Task, samples: &Samples, window: Window, steady: &[usize], findings: &mut Findings) -> Option<Value> {
-    let (lo, hi) = (window.hlo, window.hhi);
+    let lo = window.hlo;
+    let hi = window.hhi;
     let times = &samples.histogram_timestamps;
     let counter = task.function.is_counter();
     let starts = if task.start_timestamps && counter { &samples.histogram_start_timestamps[..] } else { &[] };
     let end = task.windows.end(window.k);
-    let (first_t, last_t) = (times[lo], times[hi - 1]);
+    let first_t = times[lo];
+    let last_t = times[hi - 1];
     let counter_start = starts.get(lo).copied().filter(|t| *t != 0 && *t > end - task.windows.range && *t < first_t);
     if hi - lo < 2 && counter_start.is_none() {
         return None;
@@ -293,7 +303,8 @@ pub(super) fn difference(
     findings: &mut Findings,
 ) -> Option<FloatHistogram> {
     let points = &samples.histograms[lo..hi];
-    let (first, last) = (&points[0], &points[points.len() - 1]);
+    let first = &points[0];
+    let last = &points[points.len() - 1];
     let counter = task.function.is_counter();
     let is_gauge = |histogram: &FloatHistogram| histogram.counter_reset_hint == CounterResetHint::Gauge;
     findings.not_counter |= counter && points.iter().any(|point| is_gauge(point));
@@ -380,11 +391,13 @@ fn last_two(task: &Task, samples: &Samples, window: Window, findings: &mut Findi
     }
     if is_float {
         let reset = is_rate && float_event(&Task { function: RangeFn::Resets, ..task.clone() }, samples, before, now);
-        let (a, b) = (samples.values[before], samples.values[now]);
+        let a = samples.values[before];
+        let b = samples.values[now];
         let difference = if reset { b } else { b - a };
         return Some(Value::Float(if is_rate { difference / interval } else { difference }));
     }
-    let (a, b) = (&samples.histograms[before], &samples.histograms[now]);
+    let a = &samples.histograms[before];
+    let b = &samples.histograms[now];
     let gauges = [a, b].iter().filter(|h| h.counter_reset_hint == CounterResetHint::Gauge).count();
     findings.not_counter |= is_rate && gauges > 0;
     findings.not_gauge |= !is_rate && gauges < 2;

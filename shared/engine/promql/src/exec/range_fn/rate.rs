@@ -42,7 +42,9 @@ struct Step {
 impl Step {
     #[inline(always)]
     fn ends(&self, windows: Windows, times: &[i64]) -> Extrapolation {
-        let (first_t, last_t, count) = (times[self.first], times[self.last], self.last + 1 - self.first);
+        let first_t = times[self.first];
+        let last_t = times[self.last];
+        let count = self.last + 1 - self.first;
         Extrapolation { end: windows.end(self.k), range: windows.range, first_t, last_t, count, counter_start: None }
     }
 }
@@ -50,12 +52,15 @@ impl Step {
 impl Layouts {
     /// Evaluates a series. `per_second` makes a rate of a difference. Returns the number of samples in all windows.
     pub(super) fn evaluate(&mut self, task: &Task, samples: &Samples, per_second: f64, out: &mut Column) -> u64 {
-        let (times, values, is_counter) = (&samples.timestamps[..], &samples.values[..], task.function.is_counter());
+        let times = &samples.timestamps[..];
+        let values = &samples.values[..];
+        let is_counter = task.function.is_counter();
         let Layout { steps, present, seen, .. } = self.of(task.windows, times, per_second);
         present.iter().for_each(|present| out.present.clone_from(present));
         let results = &mut out.values[..];
         for step in steps {
-            let (first, result) = (values[step.first], values[step.last] - values[step.first]);
+            let first = values[step.first];
+            let result = values[step.last] - values[step.first];
             results[step.k] = result * step.factor;
             // The extrapolation before the first sample is shorter than 1.1 times the sampled time. Few steps are this near to zero.
             if first < 1.2 * result && is_counter {
@@ -83,17 +88,20 @@ impl Layout {
         self.times.clear();
         self.times.extend(if times.len() <= MAX_SAMPLES { times } else { &[] });
         self.steps.clear();
-        let (mut start, mut stop, mut seen) = (TimeCursor::default(), TimeCursor::default(), 0);
+        let mut start = TimeCursor::default();
+        let mut stop = TimeCursor::default();
+        let mut seen = 0;
         // Most windows lie over their samples like the previous one, or like the one before a late scrape, and need no division.
         let [mut recent, mut earlier] = [((0, 0, 0), 0.0); 2];
         for k in windows.steps_over([times]) {
             let end = windows.end(k);
-            let (lo, hi) = (start.advance(times, end.saturating_sub(windows.range)), stop.advance(times, end));
+            let lo = start.advance(times, end.saturating_sub(windows.range));
+            let hi = stop.advance(times, end);
             let count = hi.saturating_sub(lo);
             seen += count as u64;
             if count > 1 {
-                let (step, lay) =
-                    (Step { k, first: lo, last: hi - 1, factor: 0.0 }, (end - times[lo], end - times[hi - 1], count));
+                let step = Step { k, first: lo, last: hi - 1, factor: 0.0 };
+                let lay = (end - times[lo], end - times[hi - 1], count);
                 if recent.0 != lay {
                     (recent, earlier) = (earlier, recent);
                     if recent.0 != lay {

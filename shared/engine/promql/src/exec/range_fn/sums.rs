@@ -57,7 +57,8 @@ pub(super) fn evaluate(
     }
     let mut set_means = |group: &[Window]| {
         for (Window { k, lo, hi }, plain) in group.iter().zip(plain_sums(group, values)) {
-            let ((high, low), count) = (exact(*lo, *hi), (hi - lo) as f64);
+            let (high, low) = exact(*lo, *hi);
+            let count = (hi - lo) as f64;
             out.set(*k, plain / count + ((high - plain) + low) / count);
         }
     };
@@ -89,7 +90,9 @@ fn running_totals(values: &[f64], totals: &mut Vec<f64>) -> Option<bool> {
     let fine = rounder(coarse * f64::EPSILON * values.len() as f64);
     totals.clear();
     totals.resize(2 * values.len() + 2, 0.0);
-    let (mut sums, mut has_low_parts, mut is_exact) = ([0.0; 2], false, true);
+    let mut sums = [0.0; 2];
+    let mut has_low_parts = false;
+    let mut is_exact = true;
     for (value, slot) in values.iter().zip(totals[2..].as_chunks_mut().0) {
         let high = (value + coarse) - coarse;
         let low = value - high;

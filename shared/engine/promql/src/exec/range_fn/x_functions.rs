@@ -10,13 +10,17 @@ pub(crate) const X_LOOKBACK: i64 = 3_600_000;
 
 /// Evaluates a function over the windows of a series of floats. Returns the number of samples in all windows.
 pub(super) fn evaluate(task: &Task, samples: &Samples, out: &mut Column) -> u64 {
-    let (times, values) = (&samples.timestamps[..], &samples.values[..]);
+    let times = &samples.timestamps[..];
+    let values = &samples.values[..];
     let windows = task.windows;
-    let (mut before, mut within, mut seen) = (TimeCursor::default(), TimeCursor::default(), 0);
+    let mut before = TimeCursor::default();
+    let mut within = TimeCursor::default();
+    let mut seen = 0;
     for k in 0..windows.grid.count {
         let end = windows.end(k);
         let start = end.saturating_sub(windows.range);
-        let (lo, hi) = (before.advance(times, start), within.advance(times, end));
+        let lo = before.advance(times, start);
+        let hi = within.advance(times, end);
         let reaches = lo > 0 && task.lookback > 0 && times[lo - 1] >= start.saturating_sub(task.lookback);
         let first = lo - usize::from(reaches);
         if first == hi {
@@ -51,7 +55,8 @@ fn change(
         let mean = (times[last] - times[from]) as f64 / (last - from) as f64;
         if mean < resolution { resolution } else { mean }
     };
-    let (mut first, mut average) = (0, spacing(0));
+    let mut first = 0;
+    let mut average = spacing(0);
     // A sample too far before the window is ignored. `xincrease` always counts the complete change.
     if !whole && (start - times[0]) as f64 > average {
         if times.len() < 3 {

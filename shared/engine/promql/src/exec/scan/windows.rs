@@ -45,7 +45,8 @@ fn follows_pause(windows: &[Window], at: usize) -> bool {
 
 /// Like [`newest`](super::newest), for samples with windows.
 pub(super) fn newest(samples: &Samples, steps: Windows, what: Instant, out: &mut Column) -> u64 {
-    let (times, windows) = ([&samples.timestamps[..], &samples.histogram_timestamps[..]], &samples.windows[..]);
+    let times = [&samples.timestamps[..], &samples.histogram_timestamps[..]];
+    let windows = &samples.windows[..];
     // Returns the time, kind and index of the last sample until a time.
     let last = |t: i64| {
         let of_kind = |kind: usize| {
@@ -53,7 +54,9 @@ pub(super) fn newest(samples: &Samples, steps: Windows, what: Instant, out: &mut
         };
         of_kind(0).max(of_kind(1))
     };
-    let (mut begun, mut end, mut seen) = (0, None, 0);
+    let mut begun = 0;
+    let mut end = None;
+    let mut seen = 0;
     let first =
         times.iter().filter_map(|times| times.first()).fold(windows[0].span.mint, |first, time| first.min(*time));
     let until =

@@ -116,7 +116,8 @@ impl<'a> Form<'a> {
     }
 
     fn obstacle(&self, run: &Run<'_>) -> Option<&'static str> {
-        let (options, is_selector) = (run.options(), self.function == Function::Selector);
+        let options = run.options();
+        let is_selector = self.function == Function::Selector;
         if !self.columns().iter().all(|column| column.exists_for(self.metric)) {
             Some(match rollup::Column::Sum.exists_for(self.metric) {
                 true => "roll-ups of the sums of histograms have no minimum and maximum",

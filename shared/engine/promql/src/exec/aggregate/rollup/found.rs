@@ -62,7 +62,9 @@ impl Found {
             form.windows.grid,
             &enclosing,
         ))?;
-        let (mut series, mut markers, mut hold) = (Vec::new(), Vec::new(), run.hold(0, 0)?);
+        let mut series = Vec::new();
+        let mut markers = Vec::new();
+        let mut hold = run.hold(0, 0)?;
         while let Some(batch) = stream.next()? {
             run.check()?;
             for one in batch {
@@ -82,7 +84,8 @@ impl Found {
         let expired = times(&|marker| is_used(marker) && marker.is_expired);
         let pending = times(&|marker| marker.role == Role::Pending);
         let ignored = pending.without(&expired);
-        let (mut complete, mut reasons) = (BTreeMap::<_, TimeSet>::new(), BTreeMap::<_, TimeSet>::new());
+        let mut complete = BTreeMap::<_, TimeSet>::new();
+        let mut reasons = BTreeMap::<_, TimeSet>::new();
         for (marker, times) in &markers {
             match marker.role {
                 Role::Complete => complete.entry(marker.external.clone()).or_default().extend(times.iter()),

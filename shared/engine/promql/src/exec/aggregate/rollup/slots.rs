@@ -171,7 +171,8 @@ impl Slots {
             next = growths.next();
             // Most growths are in the slot of the one before.
             if let Some((slot, mut sum)) = out.pop() {
-                let (start, end) = (self.borders[slot], self.borders[slot + 1]);
+                let start = self.borders[slot];
+                let end = self.borders[slot + 1];
                 while let Some(one) = next.as_ref().filter(|one| start <= one.from && one.to <= end) {
                     sum = sum.plus(&one.amount);
                     next = growths.next();
@@ -184,7 +185,10 @@ impl Slots {
     /// Calls `each` with the steps that have a value. Each slot is combined twice, and nothing is subtracted, which would not be exact.
     fn slide<V: CounterValue>(&self, values: &[Option<V>], how: Combine, mut each: impl FnMut(usize, V)) {
         // `older[i]` combines the slots from `middle - 1 - i` to `middle`, and `newer` those from `middle` to `end`.
-        let (mut older, mut newer, mut middle, mut end) = (Vec::<Option<V>>::new(), None, 0, 0);
+        let mut older = Vec::<Option<V>>::new();
+        let mut newer = None;
+        let mut middle = 0;
+        let mut end = 0;
         for (k, step) in self.steps.iter().enumerate().filter(|(_, step)| !step.is_empty()) {
             if step.start >= middle {
                 older.clear();
@@ -220,7 +224,9 @@ impl Table {
 
     /// Adds the values of a series to a group. Returns the additional memory, in bytes.
     pub(super) fn add(&mut self, group: &Labels, parts: &SlotValues) -> u64 {
-        let (len, how, mut bytes) = (self.len, self.how, 0);
+        let len = self.len;
+        let how = self.how;
+        let mut bytes = 0;
         let groups = self.floats.len() + self.histograms.len();
         if !parts.floats.is_empty() {
             let slots = self.floats.entry(group.clone()).or_insert_with(|| vec![None; len]);
@@ -274,7 +280,8 @@ mod tests {
             // Histograms take the general way.
             let ways = [(Function::Increase, Combine::Sum, true), (Function::Increase, Combine::Sum, false), (Function::OverTime, Combine::Max, false)];
             for (function, how, is_general) in ways {
-                let (slots, mut parts) = (Slots::new(windows, function), SlotValues::default());
+                let slots = Slots::new(windows, function);
+                let mut parts = SlotValues::default();
                 let (times, floats): (Vec<_>, Vec<_>) = points().unzip();
                 match is_general {
                     true => slots.windows(points(), how, &mut parts.floats),
