@@ -271,11 +271,11 @@ impl Client {
         let late = || Failure::Unavailable(format!("no answer within {limit:?} (--farview.rule-query-timeout)"));
         // The future is large, and each group would have room for several.
         let mut answer = Box::pin(answer).await.map_err(|_| late())??;
-        let is_own = |lack: &MissingInput| {
-            lack.waiting_rule().is_some_and(|name| self.written.lock().contains(name))
-                && lack.writer().is_none_or(|writer| self.writers.lock().contains(&writer))
+        let is_own = |input: &MissingInput| {
+            input.waiting_rule().is_some_and(|name| self.written.lock().contains(name))
+                && input.writer().is_none_or(|writer| self.writers.lock().contains(&writer))
         };
-        answer.missing.retain(|lack| !lack.is_of_replica(&self.ruler) && !is_own(lack));
+        answer.missing.retain(|input| !input.is_of_replica(&self.ruler) && !is_own(input));
         self.silent_agents.add(std::mem::take(&mut answer.silent_agents));
         if let Some(text) = answer.expiry().filter(|_| query.kind != "restore") {
             if self.expiry_notice().is_none() {

@@ -43,7 +43,7 @@ pub(crate) enum Health {
 
 #[derive(Debug)]
 pub(crate) struct Incomplete {
-    pub(crate) lacks: Vec<MissingInput>,
+    pub(crate) missing_inputs: Vec<MissingInput>,
     /// The first evaluation time that lacked data, in ms.
     pub(crate) since: i64,
     /// Whether some of its results go on as usual.
@@ -52,7 +52,7 @@ pub(crate) struct Incomplete {
 
 impl Incomplete {
     pub(crate) fn texts(&self) -> Vec<String> {
-        self.lacks.iter().map(|lack| lack.text.clone()).collect()
+        self.missing_inputs.iter().map(|input| input.text.clone()).collect()
     }
 }
 

@@ -61,7 +61,7 @@ pub(super) fn results(board: &Board, external: &Labels, output: &Output) -> Vec<
         }
         if let Health::Incomplete(cause) = &status.health {
             let is_kept = |name: &str| cause.is_evaluated && entry.kept.keeps(name) && external.get(name).is_none();
-            cause.lacks.iter().for_each(|lack| add(lack.pattern.labels.only(is_kept), cause.since));
+            cause.missing_inputs.iter().for_each(|input| add(input.pattern.labels.only(is_kept), cause.since));
         }
         // A gap that cannot be filled must not keep the alerts of other rulers from ending after the outage.
         let is_complete = matches!(status.health, Health::Ok | Health::Failed(_));

@@ -70,7 +70,7 @@ impl<'a> Evaluation<'a> {
             bail!("{}: rules need raw samples, but {times}; leave these times out with --start and --end", place());
         }
         match answers.iter().find_map(|answer| answer.missing.first()) {
-            Some(lack) => bail!("{}: data are missing: {}", place(), lack.text),
+            Some(input) => bail!("{}: data are missing: {}", place(), input.text),
             None => Ok(answers),
         }
     }

@@ -168,7 +168,7 @@ pub(super) fn answer(
         answer.add_warning(text, meaning, replica_labels);
     }
     if is_complete == Some(true) {
-        answer.notes.extend(answer.missing.drain(..).map(|lack| lack.text));
+        answer.notes.extend(answer.missing.drain(..).map(|input| input.text));
     }
     Ok(answer)
 }

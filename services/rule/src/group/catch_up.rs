@@ -103,21 +103,22 @@ impl RuleRun {
             sleep(CHECK_INTERVAL).await;
         }
         // Results that become visible during the query may not be in its answer.
-        let lacks: Vec<_> = times.iter().map(|time| inputs::lacks(scope, self.number, *time, false)).collect();
-        if aborts && lacks.first().is_some_and(|first| !first.is_empty()) {
+        let missing_inputs: Vec<_> =
+            times.iter().map(|time| inputs::missing_inputs(scope, self.number, *time, false)).collect();
+        if aborts && missing_inputs.first().is_some_and(|first| !first.is_empty()) {
             return CatchUpOutcome::Incomplete;
         }
         let Some(answers) = self.answers(scope, &times).await else { return CatchUpOutcome::Unavailable };
-        for ((time, answer), mut lacks) in times.into_iter().zip(answers).zip(lacks) {
+        for ((time, answer), mut missing_inputs) in times.into_iter().zip(answers).zip(missing_inputs) {
             let result = answer.map(|answer| {
-                lacks.extend(answer.missing);
+                missing_inputs.extend(answer.missing);
                 answer.samples
             });
-            if aborts && !lacks.is_empty() {
+            if aborts && !missing_inputs.is_empty() {
                 return CatchUpOutcome::Incomplete;
             }
-            let affected = self.affected_by(scope, &lacks);
-            self.add_outage_so_far(scope, time, &lacks, &affected).await;
+            let affected = self.affected_by(scope, &missing_inputs);
+            self.add_outage_so_far(scope, time, &missing_inputs, &affected).await;
             // The status shows only the error of the current time.
             drop(self.apply(scope, time, result, &affected, true).await);
             scope.shared.metrics.caught_up.inc();
@@ -156,7 +157,7 @@ impl RuleRun {
     }
 
     fn affected_by_inputs(&self, scope: &Scope, t: i64) -> AffectedResults {
-        inputs::affected(self.entry(scope), &inputs::lacks(scope, self.number, t, false))
+        inputs::affected(self.entry(scope), &inputs::missing_inputs(scope, self.number, t, false))
     }
 
     /// Returns the first of [`Self::wanted_gaps`] that does not wait for other rules.

@@ -175,7 +175,7 @@ impl RuleRun {
         &mut self,
         scope: &Scope,
         t: i64,
-        lacks: &[MissingInput],
+        missing_inputs: &[MissingInput],
         affected: &AffectedResults,
     ) {
         if !self.is_new {
@@ -183,7 +183,7 @@ impl RuleRun {
         }
         let reads_new_rule = inputs::reads_new_rule(scope, self.number);
         let schedule = scope.group().schedule;
-        let of_sources = lacks.iter().filter_map(|lack| Some(lack.endpoint.as_ref()?.since));
+        let of_sources = missing_inputs.iter().filter_map(|input| Some(input.endpoint.as_ref()?.since));
         let since = of_sources.chain(inputs::first_waiting(scope, self.number).map(|first| first - 1)).min();
         if let Some((since, pattern)) = since.zip(affected.patterns().first()) {
             let first = schedule.next(since.max(t - scope.shared.catch_up));

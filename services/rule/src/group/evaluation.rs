@@ -56,7 +56,7 @@ async fn with_templates(
         let mut query = |text: &str| {
             let answer = runtime.block_on(shared.client.query(Query::instant("template", text, t)));
             let source = match &answer {
-                Ok(answer) => answer.missing.first().map(|lack| Arc::clone(&lack.pattern.source)),
+                Ok(answer) => answer.missing.first().map(|input| Arc::clone(&input.pattern.source)),
                 Err(Failure::Unavailable(_)) => Some(QUERY_SERVICE.into()),
                 Err(Failure::Rejected(_)) => None,
             };

@@ -19,7 +19,7 @@ pub(super) const LOOKBACK: i64 = 5 * 60_000;
 #[derive(Default)]
 pub(super) struct Inputs {
     /// The results that the query lacks.
-    pub(super) lacks: Vec<MissingInput>,
+    pub(super) missing_inputs: Vec<MissingInput>,
     /// The results that the query service does not have.
     samples: Vec<Sample>,
     /// Whether some of these are not provisional, and wait for their destination.
@@ -62,7 +62,7 @@ impl Inputs {
 
     /// Corrects the missing data of an answer, in view of the attached results.
     pub(super) fn correct(&self, answer: &mut Answer, prepared: &Prepared, scope: &Scope) {
-        let is_own = |lack: &MissingInput| scope.shared.history.is_own(lack);
+        let is_own = |input: &MissingInput| scope.shared.history.is_own(input);
         if !answer.missing.iter().any(is_own) {
             answer.missing.extend(prepared.unreached.clone());
         }
@@ -71,12 +71,12 @@ impl Inputs {
             answer.missing.push(MissingInput::of(RESULTS, text));
         } else if self.replace_unstored {
             // A member that is behind still has the earlier results.
-            let has_earlier = |lack: &MissingInput| {
-                &*lack.pattern.source == BUCKET
-                    && lack.endpoint.is_none()
+            let has_earlier = |input: &MissingInput| {
+                &*input.pattern.source == BUCKET
+                    && input.endpoint.is_none()
                     && scope.shared.history.journal_error().is_none()
             };
-            answer.missing.retain(|lack| !(is_own(lack) && (self.replace_stored || has_earlier(lack))));
+            answer.missing.retain(|input| !(is_own(input) && (self.replace_stored || has_earlier(input))));
         }
     }
 }
@@ -129,8 +129,8 @@ impl Input<'_> {
 }
 
 /// Returns the results of other rules that queries lack for an evaluation of the rule `reader` at time `t`.
-pub(super) fn lacks(scope: &Scope, reader: usize, t: i64, is_present: bool) -> Vec<MissingInput> {
-    examine(scope, reader, t, is_present, None).lacks
+pub(super) fn missing_inputs(scope: &Scope, reader: usize, t: i64, is_present: bool) -> Vec<MissingInput> {
+    examine(scope, reader, t, is_present, None).missing_inputs
 }
 
 /// Returns the inputs of the rule `reader` for the present time `t`.
@@ -155,7 +155,7 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
     let is_complete = is_output_behind && !entry.reads_unknown_rules;
     let mut found = Inputs { replace_unstored: is_complete, replace_stored: is_complete, ..Inputs::default() };
     found.reads_results = is_read;
-    let Inputs { lacks, samples, has_unstored, replace_stored, .. } = &mut found;
+    let Inputs { missing_inputs, samples, has_unstored, replace_stored, .. } = &mut found;
     for input in inputs(scope, reader, t, is_present) {
         let name = input.name;
         let kept = &input.status.kept;
@@ -168,18 +168,20 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
             *has_unstored |= samples.len() > count;
             *replace_stored &= kept.first().is_some_and(|first| first <= needed_from);
             if kept.lost_until >= Some(needed_from) {
-                lacks.push(MissingInput::of(RESULTS, format!("earlier results of the rule {name} are not stored yet")));
+                missing_inputs
+                    .push(MissingInput::of(RESULTS, format!("earlier results of the rule {name} are not stored yet")));
             }
         }
         if input.status.visible.awaits_journal && !scope.shared.history.lacks_journal() {
-            lacks.push(MissingInput::of(RESULTS, format!("the earlier results of the rule {name} are being read")));
+            missing_inputs
+                .push(MissingInput::of(RESULTS, format!("the earlier results of the rule {name} are being read")));
         }
         if input.is_behind() {
             let cause = match &input.status.health {
-                Health::Incomplete(cause) if input.status.cursor < Some(input.needed) => cause.lacks.first(),
+                Health::Incomplete(cause) if input.status.cursor < Some(input.needed) => cause.missing_inputs.first(),
                 _ => None,
             };
-            lacks.push(match cause {
+            missing_inputs.push(match cause {
                 Some(cause) => MissingInput {
                     is_from_gap: cause.is_from_gap,
                     ..MissingInput::of(
@@ -201,7 +203,7 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
             samples.extend(gaps.clone().flat_map(|gap| kept.provisional(first, gap)).cloned());
         }
         let affected: AffectedResults = gaps.flat_map(|gap| gap.affected.patterns()).cloned().collect();
-        lacks.extend(affected.patterns().iter().map(|pattern| MissingInput {
+        missing_inputs.extend(affected.patterns().iter().map(|pattern| MissingInput {
             text: format!("the rule {name} has results that wait for: {}", pattern.source),
             pattern: pattern.clone(),
             endpoint: None,
@@ -251,10 +253,13 @@ pub(super) fn unseen(scope: &Scope, reader: usize, t: i64) -> Vec<MissingInput> 
 }
 
 /// Returns the results of a rule that may be wrong without these data.
-pub(crate) fn affected<'a>(entry: &RuleEntry, lacks: impl IntoIterator<Item = &'a MissingInput>) -> AffectedResults {
+pub(crate) fn affected<'a>(
+    entry: &RuleEntry,
+    missing_inputs: impl IntoIterator<Item = &'a MissingInput>,
+) -> AffectedResults {
     let narrow = |MissingInput { pattern, .. }: &MissingInput| Pattern {
         labels: pattern.labels.only(|name| entry.kept.keeps(name)),
         ..pattern.clone()
     };
-    lacks.into_iter().map(narrow).collect()
+    missing_inputs.into_iter().map(narrow).collect()
 }

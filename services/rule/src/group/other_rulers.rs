@@ -9,12 +9,13 @@ use farview_rules::{AffectedResults, Sample};
 use tokio::time::timeout;
 
 /// Returns the selectors for which another ruler may have results that an answer lacks.
-pub(super) fn selectors(entry: &RuleEntry, lacks: &[MissingInput]) -> Vec<String> {
-    let may_have_more = |recorded: &Option<String>, lack: &MissingInput| match recorded {
-        Some(name) => lack.waiting_metric() == Some(name),
-        None => lack.waiting_metric().is_some() || &*lack.pattern.source == BUCKET,
+pub(super) fn selectors(entry: &RuleEntry, missing_inputs: &[MissingInput]) -> Vec<String> {
+    let may_have_more = |recorded: &Option<String>, input: &MissingInput| match recorded {
+        Some(name) => input.waiting_metric() == Some(name),
+        None => input.waiting_metric().is_some() || &*input.pattern.source == BUCKET,
     };
-    let wanted = entry.selectors.iter().filter(|one| lacks.iter().any(|lack| may_have_more(&one.recorded, lack)));
+    let wanted =
+        entry.selectors.iter().filter(|one| missing_inputs.iter().any(|input| may_have_more(&one.recorded, input)));
     wanted.map(|one| one.text.clone()).collect()
 }
 

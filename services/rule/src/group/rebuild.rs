@@ -24,14 +24,14 @@ use std::sync::Arc;
 /// Returns the sources whose samples end at some time. The selector has no series, and any source could have some. Returns `None` if no query
 /// service answers.
 pub(super) async fn outages(scope: &Scope) -> Option<Vec<MissingInput>> {
-    let mut lacks =
+    let mut missing_inputs =
         match scope.shared.client.query(Query::instant("probe", "up{instance='farview-rule-probe'}", now())).await {
             Ok(answer) => answer.missing,
             Err(Failure::Unavailable(_)) => return None,
             Err(Failure::Rejected(_)) => Vec::new(),
         };
-    lacks.retain(|lack| lack.complete_until >= Some(now() - MAX_NEEDED_PAST));
-    Some(lacks)
+    missing_inputs.retain(|input| input.complete_until >= Some(now() - MAX_NEEDED_PAST));
+    Some(missing_inputs)
 }
 
 /// Removes the labels from the outages that the rules which a rule reads, directly or not, do not keep.
@@ -57,7 +57,7 @@ impl RuleRun {
         let schedule = scope.group().schedule;
         let last = schedule.latest(self.new_since.unwrap_or_else(now));
         let entry = self.entry(scope);
-        let complete = outages.iter().filter_map(|lack| lack.complete_until).fold(last, i64::min);
+        let complete = outages.iter().filter_map(|input| input.complete_until).fold(last, i64::min);
         let first = schedule.latest((complete - entry.needed_past).max(last - scope.shared.catch_up));
         self.is_rebuilt = true;
         self.lacked_journal = scope.shared.history.lacks_journal();
@@ -96,7 +96,7 @@ impl RuleRun {
             let Ok(answer) = answer else { continue };
             // Other warnings apply to all times. With them, no alert that has ever begun would end.
             let has_begun =
-                |lack: &&MissingInput| is_alerting && lack.complete_until < Some(time - scope.group().query_offset);
+                |input: &&MissingInput| is_alerting && input.complete_until < Some(time - scope.group().query_offset);
             let mut affected =
                 self.affected_by(scope, &Vec::from_iter(rebuild.outages.iter().filter(has_begun).cloned()));
             // The annotations come from the next evaluation, but the labels tell which alert it is.
@@ -115,7 +115,7 @@ impl RuleRun {
             return true;
         }
         if is_alerting {
-            let outage = rebuild.outages.iter().filter_map(|lack| lack.complete_until).min();
+            let outage = rebuild.outages.iter().filter_map(|input| input.complete_until).min();
             self.unsent = outage.map_or(TimeRange::EMPTY, |since| TimeRange::new(since + 1, now()));
             // An alert from incomplete data may be false. It is held only if the filled gap confirms it.
             let affected = self.affected_by(scope, &rebuild.outages);

@@ -204,10 +204,10 @@ impl RuleRun {
         &scope.board.book.rules[self.number]
     }
 
-    pub(super) fn set_incomplete(&mut self, lacks: Vec<MissingInput>, since: i64, is_evaluated: bool) {
+    pub(super) fn set_incomplete(&mut self, missing_inputs: Vec<MissingInput>, since: i64, is_evaluated: bool) {
         let mut status = self.status.lock();
         let since = if let Health::Incomplete(before) = &status.health { before.since } else { since };
-        status.health = Health::Incomplete(Arc::new(Incomplete { lacks, since, is_evaluated }));
+        status.health = Health::Incomplete(Arc::new(Incomplete { missing_inputs, since, is_evaluated }));
     }
 
     /// Assumes that these sources have returned.
@@ -258,8 +258,12 @@ impl RuleRun {
             scope.shared.metrics.evaluation_duration.observe(seconds);
             self.status.lock().attempt = Attempt { began: Some(began), seconds };
         }
-        step.unwrap_or_else(|lacks| {
-            self.set_incomplete(lacks, self.cursor().map_or(t, |cursor| scope.group().schedule.next(cursor)), false);
+        step.unwrap_or_else(|missing_inputs| {
+            self.set_incomplete(
+                missing_inputs,
+                self.cursor().map_or(t, |cursor| scope.group().schedule.next(cursor)),
+                false,
+            );
             Step::Later
         })
     }
@@ -276,9 +280,9 @@ impl RuleRun {
             return Ok(Step::CatchUp(Vec::new()));
         }
         let mut inputs = inputs::of_present(scope, self.number, t);
-        let mut lacks = std::mem::take(&mut inputs.lacks);
-        if group.strategy == Strategy::Abort && !lacks.is_empty() {
-            return Err(lacks);
+        let mut missing_inputs = std::mem::take(&mut inputs.missing_inputs);
+        if group.strategy == Strategy::Abort && !missing_inputs.is_empty() {
+            return Err(missing_inputs);
         }
         let (mut result, missing, has_warnings) = match self.query(scope, t, &inputs).await {
             Err(Failure::Unavailable(text)) => {
@@ -300,8 +304,8 @@ impl RuleRun {
         };
         self.affected_by_query = self.affected_by(scope, &missing);
         self.delivered_until = missing.iter().map(MissingInput::delivered_until).min().flatten();
-        lacks.splice(..0, missing);
-        let mut affected = self.affected_by(scope, &lacks);
+        missing_inputs.splice(..0, missing);
+        let mut affected = self.affected_by(scope, &missing_inputs);
         // The outage seems to be over as long as a renamed input has no results.
         if !self.affected.is_empty() && inputs::reads_new_rule(scope, self.number) {
             affected = affected.union(&self.affected);
@@ -309,11 +313,11 @@ impl RuleRun {
         // Waiting in each interval of a long outage would only delay the alerts.
         let waits = match group.strategy {
             Strategy::Auto => pass.is_patient && !self.affected.covers(&affected),
-            Strategy::Abort => !lacks.is_empty(),
-            Strategy::Warn => !lacks.is_empty() && !pass.is_last && !was_partial,
+            Strategy::Abort => !missing_inputs.is_empty(),
+            Strategy::Warn => !missing_inputs.is_empty() && !pass.is_last && !was_partial,
         };
         if waits {
-            return Err(lacks);
+            return Err(missing_inputs);
         }
         let sources = self.affected.patterns().iter().map(|pattern| &pattern.source);
         let returned: Vec<_> =
@@ -326,25 +330,25 @@ impl RuleRun {
         self.forget(&returned);
         scope.metrics.with_warnings.inc_by(has_warnings.into());
         let is_late = !pass.may_catch_up || self.is_due(group.schedule.previous(t));
-        let selectors = other_rulers::selectors(entry, &lacks);
+        let selectors = other_rulers::selectors(entry, &missing_inputs);
         if let Ok(samples) = &mut result
             && !affected.is_empty()
             && !selectors.is_empty()
         {
             Box::pin(other_rulers::update(samples, scope, (entry, &selectors), t, &inputs, &affected)).await;
         }
-        self.add_outage_so_far(scope, t, &lacks, &affected).await;
+        self.add_outage_so_far(scope, t, &missing_inputs, &affected).await;
         let applied = self.apply(scope, t, result, &affected, false).await;
         self.plan_resend(scope, t, applied.is_ok(), is_late);
         let unseen = inputs::unseen(scope, self.number, t);
         let is_evaluated = !affected.is_total() && unseen.is_empty();
-        lacks.extend(unseen);
+        missing_inputs.extend(unseen);
         self.affected = affected;
         match &applied {
-            Ok(_) if lacks.is_empty() => self.status.lock().health = Health::Ok,
+            Ok(_) if missing_inputs.is_empty() => self.status.lock().health = Health::Ok,
             Ok(_) => {
                 scope.metrics.failures.inc_by((!is_evaluated).into());
-                self.set_incomplete(lacks, t, is_evaluated);
+                self.set_incomplete(missing_inputs, t, is_evaluated);
             }
             Err(error) => {
                 let health = std::mem::replace(&mut self.status.lock().health, Health::Failed(error.as_str().into()));
@@ -379,11 +383,11 @@ impl RuleRun {
     }
 
     /// Returns the results that the strategy of the group does not use without these data.
-    pub(super) fn affected_by(&self, scope: &Scope, lacks: &[MissingInput]) -> AffectedResults {
-        match (scope.group().strategy, lacks.first()) {
+    pub(super) fn affected_by(&self, scope: &Scope, missing_inputs: &[MissingInput]) -> AffectedResults {
+        match (scope.group().strategy, missing_inputs.first()) {
             (Strategy::Warn, _) | (_, None) => AffectedResults::default(),
             (Strategy::Abort, Some(first)) => AffectedResults::total(&first.pattern.source),
-            (Strategy::Auto, _) => inputs::affected(self.entry(scope), lacks),
+            (Strategy::Auto, _) => inputs::affected(self.entry(scope), missing_inputs),
         }
     }
 

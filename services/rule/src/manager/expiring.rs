@@ -68,7 +68,8 @@ impl Watched {
             ..pattern.clone()
         };
         let lacks_data = |cause: &Incomplete| {
-            AffectedResults::from_iter(affected(entry, &cause.lacks).patterns().iter().map(as_sent)).affects(labels)
+            AffectedResults::from_iter(affected(entry, &cause.missing_inputs).patterns().iter().map(as_sent))
+                .affects(labels)
         };
         entry.has_feedback()
             || now() - self.pending_at.get(labels).unwrap_or(&self.since) < keep_firing_for(entry)

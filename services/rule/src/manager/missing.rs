@@ -89,9 +89,9 @@ async fn lacking_rules(sibling: Sibling) -> Result<Vec<Lacking>, tonic::Status> 
 }
 
 /// Returns the sources that are still missing. A gap keeps all its sources until the last one has returned, so they count only if there are no others.
-fn current_sources<'a>(lacks: impl Iterator<Item = &'a MissingInput> + Clone) -> BTreeSet<&'a str> {
-    let has_only_gaps = lacks.clone().all(|lack| lack.is_from_gap || &*lack.pattern.source == RESULTS);
-    lacks.filter(|lack| has_only_gaps || !lack.is_from_gap).map(|lack| &*lack.pattern.source).collect()
+fn current_sources<'a>(missing_inputs: impl Iterator<Item = &'a MissingInput> + Clone) -> BTreeSet<&'a str> {
+    let has_only_gaps = missing_inputs.clone().all(|input| input.is_from_gap || &*input.pattern.source == RESULTS);
+    missing_inputs.filter(|input| has_only_gaps || !input.is_from_gap).map(|input| &*input.pattern.source).collect()
 }
 
 /// Returns the outage to which a source belongs, of those in `all`. `known` had an alert or a waiting time of their own before.
@@ -116,11 +116,12 @@ fn outage_of<'a>(source: &'a str, all: &BTreeSet<&'a str>, known: &BTreeMap<Arc<
 }
 
 /// Gives the sources of one sender one name. It has a further source for each job whose series have their own label `cluster`.
-fn sender_names<'a>(lacks: impl Iterator<Item = &'a MissingInput>) -> BTreeMap<&'a str, &'a str> {
-    let mut lacks = Vec::from_iter(lacks.filter(|lack| lack.delivered_until().is_some()));
-    lacks.sort_by_key(|lack| (lack.mark(), lack.pattern.labels.get("job").is_some(), &lack.pattern.source));
-    let by_sender = lacks.chunk_by(|a, b| a.mark() == b.mark());
-    by_sender.flat_map(|all| all.iter().map(|lack| (&*lack.pattern.source, &*all[0].pattern.source))).collect()
+fn sender_names<'a>(missing_inputs: impl Iterator<Item = &'a MissingInput>) -> BTreeMap<&'a str, &'a str> {
+    let mut missing_inputs = Vec::from_iter(missing_inputs.filter(|input| input.delivered_until().is_some()));
+    missing_inputs
+        .sort_by_key(|input| (input.mark(), input.pattern.labels.get("job").is_some(), &input.pattern.source));
+    let by_sender = missing_inputs.chunk_by(|a, b| a.mark() == b.mark());
+    by_sender.flat_map(|all| all.iter().map(|input| (&*input.pattern.source, &*all[0].pattern.source))).collect()
 }
 
 /// Returns whether one of the `current` outages hides whether a source has returned.
@@ -277,27 +278,27 @@ impl MissingSources {
             Some((entry, cause))
         });
         let lacking = Vec::from_iter(lacking);
-        let sources = current_sources(lacking.iter().flat_map(|(_, cause)| &cause.lacks));
-        let senders = sender_names(lacking.iter().flat_map(|(_, cause)| &cause.lacks));
+        let sources = current_sources(lacking.iter().flat_map(|(_, cause)| &cause.missing_inputs));
+        let senders = sender_names(lacking.iter().flat_map(|(_, cause)| &cause.missing_inputs));
         let mut outages = BTreeMap::<_, Outage>::new();
         for (entry, cause) in &lacking {
-            for lack @ MissingInput { pattern, text, .. } in
-                cause.lacks.iter().filter(|lack| sources.contains(&*lack.pattern.source))
+            for input @ MissingInput { pattern, text, .. } in
+                cause.missing_inputs.iter().filter(|input| sources.contains(&*input.pattern.source))
             {
                 let source = senders.get(&*pattern.source).copied().unwrap_or(&pattern.source);
                 let outage = outages.entry(outage_of(source, &sources, known).into()).or_default();
                 let is_sender = source.starts_with(SenderInfo::COMPONENT);
                 outage.has_cause |= !is_sender && ![RESULTS, MISSED].contains(&source);
                 outage.delivered_until =
-                    lack.delivered_until().filter(|_| is_sender).into_iter().chain(outage.delivered_until).min();
+                    input.delivered_until().filter(|_| is_sender).into_iter().chain(outage.delivered_until).min();
                 outage.groups.insert(board.book.groups[entry.group].group.name.clone());
                 let history = &self.shared.history;
-                let is_of_rules = history.is_own(lack) || lack.waiting_metric().is_some();
-                let since = lack.endpoint.as_ref().map(|data| data.since).filter(|_| !is_of_rules);
+                let is_of_rules = history.is_own(input) || input.waiting_metric().is_some();
+                let since = input.endpoint.as_ref().map(|data| data.since).filter(|_| !is_of_rules);
                 outage.inherited_since =
                     outage.inherited_since.or(since.filter(|since| *since < history.earlier.started));
                 outage.rules.insert(entry.rule.name.clone());
-                outage.texts.entry(lack.mark().to_owned()).or_insert_with(|| text.clone());
+                outage.texts.entry(input.mark().to_owned()).or_insert_with(|| text.clone());
             }
         }
         outages
@@ -351,9 +352,9 @@ mod tests {
     #[test]
     fn a_source_that_has_returned_is_no_outage_while_its_gap_waits_for_another_one() {
         let gap = MissingInput { is_from_gap: true, ..MissingInput::of("receive", "") };
-        let lacks = [gap, MissingInput::of("sender", "")];
-        assert_eq!(current_sources(lacks.iter()), ["sender"].into());
-        assert_eq!(current_sources(lacks[..1].iter()), ["receive"].into());
+        let missing_inputs = [gap, MissingInput::of("sender", "")];
+        assert_eq!(current_sources(missing_inputs.iter()), ["sender"].into());
+        assert_eq!(current_sources(missing_inputs[..1].iter()), ["receive"].into());
     }
 
     #[test]

@@ -457,8 +457,8 @@ impl History {
     }
 
     /// Returns whether a warning is about the results in the journal.
-    pub(crate) fn is_own(&self, lack: &MissingInput) -> bool {
-        lack.is_of_journal(&self.external, self.client.address.get())
+    pub(crate) fn is_own(&self, input: &MissingInput) -> bool {
+        input.is_of_journal(&self.external, self.client.address.get())
     }
 
     /// Returns the warning of a query service that has not reached this process yet. Queries for the results may not get it, because the
@@ -469,16 +469,16 @@ impl History {
         }
         let text = format!("count({})", selector_text(&self.own(&[Matcher::equal(METRIC_NAME, EVALUATED)])));
         let answer = self.client.query(Query::instant("probe", &text, now())).await.ok()?;
-        let lack = answer.missing.into_iter().find(|lack| lack.endpoint.is_some() && self.is_own(lack));
-        self.is_reached.fetch_or(lack.is_none(), Ordering::Relaxed);
-        lack
+        let input = answer.missing.into_iter().find(|input| input.endpoint.is_some() && self.is_own(input));
+        self.is_reached.fetch_or(input.is_none(), Ordering::Relaxed);
+        input
     }
 
     /// Returns whether it is certain that this ruler had no series of a metric at a time in ms.
     pub(crate) async fn lacked_metric(&self, name: &str, time: i64) -> bool {
         let text = format!("count({})", selector_text(&self.own(&[Matcher::equal(METRIC_NAME, name)])));
         let answer = self.client.query(Query::instant("restore", &text, time)).await;
-        answer.is_ok_and(|answer| answer.samples.is_empty() && !answer.missing.iter().any(|lack| self.is_own(lack)))
+        answer.is_ok_and(|answer| answer.samples.is_empty() && !answer.missing.iter().any(|input| self.is_own(input)))
     }
 
     /// Reads the furthest progress of a group that any member has written in the range, without the alerts.
@@ -643,7 +643,7 @@ impl History {
         // One source has all series of a group, so the missing ones matter only if nothing was found. Most groups have no alerts.
         let is_first = self.recent.is_none() && self.stores_progress && matchers[0].value() == EVALUATED;
         match answer.missing.pop().filter(|_| is_first && answer.samples.is_empty()) {
-            Some(lack) => Err(Unreadable::Incomplete(lack.text)),
+            Some(input) => Err(Unreadable::Incomplete(input.text)),
             None => Ok(answer.samples),
         }
     }

@@ -71,7 +71,7 @@ export function withRange(expr: string, from: string, to: string): string {
 }
 
 /** A part of an expression that is itself a valid expression. */
-export interface Part {
+export interface Subexpression {
   text: string;
   depth: number;
   /** A query for the number of its series. Undefined for range vectors. */
@@ -85,7 +85,7 @@ const isRange = (node: Node): boolean =>
   /^(MatrixSelector|SubqueryExpr)$/.test(node.name) ||
   (/^(OffsetExpr|StepInvariantExpr|AnchoredExpr|SmoothedExpr)$/.test(node.name) && childrenOf(node).some(isRange));
 
-function partsOf(node: Node, expr: string, depth: number): Part[] {
+function partsOf(node: Node, expr: string, depth: number): Subexpression[] {
   if (!PARTS.test(node.name)) return childrenOf(node).flatMap((child) => partsOf(child, expr, depth));
   const text = expr.slice(node.from, node.to);
   const part = { text, depth, countQuery: isRange(node) ? undefined : `count(${text})` };
@@ -93,7 +93,7 @@ function partsOf(node: Node, expr: string, depth: number): Part[] {
 }
 
 /** Returns the expression and its parts in depth-first order. */
-export const treeOf = (expr: string): Part[] => partsOf(parse(expr), expr, 0);
+export const treeOf = (expr: string): Subexpression[] => partsOf(parse(expr), expr, 0);
 
 /** Returns the name of an expression in a panel with several: A, B, C, … */
 export const letterOf = (exprIndex: number): string => String.fromCharCode(65 + exprIndex);

@@ -11,7 +11,7 @@ import { Metric } from "../common/Metric";
 import { time } from "../common/time";
 import { unitOf, withUnit } from "../query/units";
 import { queryOf } from "./links";
-import { type Part, reasonsOf, seriesOfAlert } from "./reasons";
+import { type Reason, reasonsOf, seriesOfAlert } from "./reasons";
 import classes from "./Rules.module.css";
 import type { AlertingRule } from "./types";
 
@@ -38,7 +38,7 @@ export function WhyDialog({ subject: { rule, labels, began, isActive }, isExtern
   const { zone } = useSettings();
   const parts = useMemo(() => {
     // The table shows the text of the rule, but the queries read only the series of this alert.
-    const narrow = ({ query }: Part) => queryOf({ ...rule, query }, labels, isExternal);
+    const narrow = ({ query }: Reason) => queryOf({ ...rule, query }, labels, isExternal);
     return reasonsOf(rule.query).map((part) => ({ ...part, text: part.query, query: narrow(part) }));
   }, [rule, labels]);
   const own = Object.fromEntries(Object.entries(labels).filter(([name]) => !(name in rule.labels)));
@@ -86,7 +86,7 @@ export function WhyDialog({ subject: { rule, labels, began, isActive }, isExtern
   );
 }
 
-function Result({ part, at, labels }: { part: Part; at: number; labels: Labels }) {
+function Result({ part, at, labels }: { part: Reason; at: number; labels: Labels }) {
   const { value: response, error } = useLoad(
     (signal) => callApi<QueryData>("query", { query: part.query, time: at / 1_000 }, { signal }),
     `${at} ${part.query}`,

@@ -5,7 +5,7 @@ import { type Expr, exprOf, flatten, constantOf, isComparison } from "../query/s
 /** Each part costs a query for each time. */
 const MAX_PARTS = 24;
 
-export interface Part {
+export interface Reason {
   query: string;
   depth: number;
   /** Whether the part filters series. It holds if it has a result. */
@@ -18,7 +18,7 @@ const isFilter = (expr: Expr): boolean =>
 const isCondition = (expr: Expr): boolean =>
   isFilter(expr) || (expr.kind === "binary" && expr.name === "or" && expr.args.every(isCondition));
 
-function partsOf(expr: Expr, depth: number): Part[] {
+function partsOf(expr: Expr, depth: number): Reason[] {
   if (!/^(selector|call|aggregation|binary|unary)$/.test(expr.kind) || !Number.isNaN(constantOf(expr))) return [];
   const part = { query: expr.text, depth, isCondition: isCondition(expr) };
   // The operands of an aggregation or function are many series, so they only matter if they have a condition.
@@ -27,7 +27,7 @@ function partsOf(expr: Expr, depth: number): Part[] {
 }
 
 /** Returns the parts in depth-first order. The deepest ones are left out if there are too many. */
-export function reasonsOf(query: string): Part[] {
+export function reasonsOf(query: string): Reason[] {
   let parts = partsOf(exprOf(query), 0);
   while (parts.length > MAX_PARTS) {
     const deepest = Math.max(...parts.map((part) => part.depth));

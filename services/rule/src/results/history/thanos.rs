@@ -61,7 +61,7 @@ impl History {
                 || self.has_alerts_without_progress(group, idle, &mut missing).await?)
         };
         let found = tokio::time::timeout(limit, search).await;
-        let has_results = |lack: &MissingInput| match lack.endpoint.as_ref().map(|data| Role::of(&data.component)) {
+        let has_results = |input: &MissingInput| match input.endpoint.as_ref().map(|data| Role::of(&data.component)) {
             Some(Role::Store) => has_blocks,
             Some(Role::Receive) => self.recent.is_none(),
             _ => false,
@@ -71,8 +71,8 @@ impl History {
             // Without remote write, the results of a short time were lost with the volume.
             _ if self.recent.is_some() && !has_blocks => return Ok(false),
             Ok(Ok(false)) => match missing.into_iter().find(has_results) {
-                Some(lack) if now() - until < MAX_WAIT => return Err(Unreadable::Incomplete(lack.text)),
-                Some(lack) => lack.text,
+                Some(input) if now() - until < MAX_WAIT => return Err(Unreadable::Incomplete(input.text)),
+                Some(input) => input.text,
                 None => return Ok(false),
             },
             Ok(Err(Failure::Unavailable(error))) if now() - until < MAX_WAIT => {
