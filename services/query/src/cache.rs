@@ -3,6 +3,11 @@
 //! Each request asks the endpoints for their current timelines. An [`entry`] is used only if the fingerprints of the times that it has read
 //! are those with which it was computed. [`range`] answers range queries: [`reach`] finds the times that steps read, and [`parts`] divides
 //! the steps. [`labels`] answers requests for labels and series. [`storage`] holds the entries.
+//!
+//! For example, a dashboard of 24 hours is loaded again after a minute. Only its newest steps are evaluated. If a block with late samples has
+//! arrived meanwhile, so are the steps that read its times.
+//!
+//! The invariant: an answer from the cache equals that of a new evaluation.
 
 mod earlier;
 mod entry;

@@ -9,6 +9,11 @@
 //! `late_backlogs` names the results of rules that were stored before a sender had delivered, and `returns` does that for data that were declared gone.
 //!
 //! The ledger does no I/O and reads no clock, so that simulations can use it.
+//!
+//! For example, the only sidecar of `{cluster="west"}` leaves DNS. Its record stays, so `sum(up)` gets a warning, and `up{cluster="east"}` gets
+//! none. The warning ends when a new pod announces the same labels and times.
+//!
+//! The invariant: data that were announced are either in an answer or reported as missing, unless they have expired or were given up.
 
 mod coverage;
 mod criteria;

@@ -7,6 +7,12 @@
 //! Both are read from the series in memory, so it does not matter which member gets the requests. Each member announces what its own slots
 //! show, and the query services put that together. [`outage`] follows the other series of a sender that is late, and
 //! [`twins`] looks at a pair with one silent agent.
+//!
+//! For example, the network of `west` fails at 12:00. Answers that can have its series say so from about 12:01 on, and rules keep its alerts.
+//! That ends when its backlog has arrived.
+//!
+//! The invariant: a steady sender counts as complete only up to the time that its samples have reached, unless it has ended its series or was
+//! given up.
 
 mod clocks;
 mod counterparts;

@@ -7,6 +7,12 @@
 //! [gaps](crate::status::gaps), and so do results that depend on missing data. Gaps are filled between two evaluations.
 //!
 //! The task can be dropped at any point and started again with the same rules.
+//!
+//! For example, `west` is missing from 12:00 to 12:10. A rule with `sum by (cluster)` stores its results for `east` as usual, and gets a gap for
+//! `west`. From 12:10 on, the task fills that gap after each current evaluation.
+//!
+//! The invariant: each result up to the cursor of a rule is either handed to the output or in a gap, unless the ruler has counted its time as
+//! missed.
 
 mod catch_up;
 mod edits;

@@ -3,6 +3,11 @@
 //!
 //! [`folder`] follows the files in `--tsdb.path`, and each request gets their current state. The files count only after Prometheus has
 //! confirmed that they are its own. If in doubt, a time is open.
+//!
+//! For example, a late sample for 11:20 arrives at 12:00. The log has it, so the fingerprint of that time changes, and query services evaluate
+//! their cached steps again.
+//!
+//! The invariant: a time keeps its fingerprint only while its samples are the same.
 
 mod block;
 mod folder;

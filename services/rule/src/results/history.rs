@@ -1,4 +1,12 @@
 //! Reads what any member has written about a group before: how far it was evaluated, and the state of its alerts.
+//!
+//! A ruler has no disk, so this state is stored as series beside the results. The files in `history/` find these series after a change of the
+//! labels, the group or the program.
+//!
+//! For example, the progress of a group is 12:00, and `ALERTS_FOR_STATE` has an alert that is pending since 11:58. A ruler that starts at 12:03
+//! evaluates the three missed minutes, and the alert keeps its start.
+//!
+//! The invariant: the progress is written behind the results of its time, so a ruler that continues from it leaves out no time.
 
 mod added;
 mod moved;

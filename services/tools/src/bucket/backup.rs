@@ -1,4 +1,12 @@
 //! `backup`: copies the blocks, roll-ups and journals of a bucket to another one while the services run, and records a dated state.
+//!
+//! The bucket changes during a run, and a backup must not follow it into an accident. So a run copies first, and records what the bucket needed
+//! as a [state](states). [`journals`] has the order for the samples that are not in blocks yet.
+//!
+//! For example, a wrong retention deletes a block on Tuesday. The state of Monday still names it, so it stays in the backup until that state is
+//! removed.
+//!
+//! The invariant: a run removes a block only if no kept state needs it, and none unless it has copied all blocks and journals.
 
 pub(super) mod journals;
 pub(super) mod states;

@@ -5,6 +5,12 @@
 //! ([`steps`]). The result for a point in time therefore does not depend on the range or step of the query.
 //!
 //! Downsampled data are combined with the result window by window ([`windows`]).
+//!
+//! For example, the replica `a` restarts from 12:00 to 12:02. The result has the samples of `b` for these two minutes, and those of `a` for all
+//! other times.
+//!
+//! The invariant: the result has each scrape once, if any source has it. The sources of pushed series may be copies or shares instead of
+//! replicas, so [`receivers`], [`copies`] and [`shares`] unite these first.
 
 mod columns;
 mod copies;

@@ -3,6 +3,11 @@
 //! A pass goes through the data folder, oldest block first, and uploads the blocks whose sources the bucket lacks. The files of a block are
 //! first hard-linked into a staging folder, so that Prometheus can delete the block during the upload. The state file lists the uploaded
 //! blocks. It is only a cache: the bucket is listed once if there are blocks that the state file does not list.
+//!
+//! For example, a sidecar is killed during an upload. The block has no `meta.json` in the bucket, so nobody reads it, and the next pass uploads
+//! it again.
+//!
+//! The invariant: a pass records a block as uploaded only when the bucket has all its samples.
 
 mod choice;
 mod left_out;

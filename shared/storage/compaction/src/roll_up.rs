@@ -2,6 +2,11 @@
 //!
 //! The series of a group are not adjacent in the index. So the totals of the groups are kept in memory, and written to sorted runs when they
 //! exceed their share of it. The runs are merged at the end.
+//!
+//! For example, 40 pods of an app have the counter `requests{app, pod}`. The roll-up has one series `requests{app}` with the totals of each
+//! window.
+//!
+//! The invariant: the totals do not depend on the number of runs, except for rounding.
 
 mod groups;
 mod replicas;

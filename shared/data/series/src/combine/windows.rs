@@ -2,6 +2,12 @@
 //!
 //! A window cannot be divided, so gaps cannot be filled sample by sample. Instead, all data are cut into [`piece`]s, and each window gets
 //! the pieces that have the most samples and do not overlap ([`choice`]). Counters continue across sources ([`totals`]).
+//!
+//! For example, the replica `a` has 7 samples in a window, and `b` has 10. The window gets the aggregates of `b`, although `a` is the first
+//! source.
+//!
+//! The invariant: the pieces of a window stand for each sample at most once. Where that cannot be known, the window is marked as uncertain, and
+//! the answer says so.
 
 mod choice;
 mod piece;
