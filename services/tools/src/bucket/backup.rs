@@ -139,6 +139,14 @@ impl AsRef<LogFlags> for Backup {
 
 impl Tool for Backup {
     async fn run(self, out: &mut dyn Write) -> anyhow::Result<bool> {
+        let [own, other] = [
+            BucketConfig::read_required(&self.buckets.bucket.objstore)?,
+            BucketConfig::read_required(&self.buckets.backup)?,
+        ];
+        ensure!(
+            own.id() != other.id(),
+            "--objstore-backup.config names the bucket itself; give the backup another bucket or folder"
+        );
         let bucket = self.buckets.bucket.open()?;
         let backup = create(&self.buckets.backup)?;
         let members = farview_block::flushed::read(&bucket).await?.journals;
@@ -153,15 +161,19 @@ impl Tool for Backup {
             "the backup has only blocks with other external labels; give each bucket its own backup"
         );
         let mut states = States::list(&backup).await?;
-        if states.times.is_empty() && before.described().next().is_some() {
+        if states.times.is_empty() && copied_blocks(&before).next().is_some() {
             states.add(State::of_all(&before)).await?;
         }
 
+        let previous = states.newest().await?;
         let mut new = needed(&source);
         new.retain(|(_, block)| !before.block(block.meta.ulid).is_some_and(FetchedBlock::is_intact));
         let faults = find_faults(&bucket, new).await;
         let source = source.with_faults(&faults);
-        let mut copied = copy_blocks(Mirror { from: &bucket, to: &backup }, needed(&source), &before, out).await?;
+        let marked = marked_after_flush(&previous, &before, &source);
+        let mut wanted = needed(&source);
+        wanted.extend(marked.values().map(|block| (BlockKind::Series, *block)));
+        let mut copied = copy_blocks(Mirror { from: &bucket, to: &backup }, wanted, &before, out).await?;
         for entry in source.entries() {
             if let BlockState::Damaged(damage) = &entry.state {
                 copied.problems.retain(|problem| !problem.starts_with(&entry.id.to_string()));
@@ -173,6 +185,7 @@ impl Tool for Backup {
             }
         }
         let Copied { mut blocks, mut problems } = copied;
+        let for_earlier_states = blocks.extract_if(.., |id| marked.contains_key(id)).collect();
         // The copy in the backup shows that such a block is no unfinished upload.
         for (id, objects) in source.blocks.partial.iter().chain(&source.rollups.partial) {
             if objects.deletion_mark.is_none() && before.block(*id).is_some() {
@@ -185,8 +198,7 @@ impl Tool for Backup {
             problems.push(format!("{id}: has no meta.json in the bucket; restore its times, or remove its folder if it is an interrupted upload"));
         }
         let are_blocks_complete = problems.is_empty();
-        let previous = states.newest().await?;
-        let count = count_gone(&previous, &before, &source);
+        let count = gone(&previous, &before, &source).len();
         if !are_blocks_complete {
             // The earlier blocks may have the only readable copy of the samples that are left out.
             blocks.extend(&previous.blocks);
@@ -213,7 +225,9 @@ impl Tool for Backup {
         }
         let mut state = State::new(backup.now(), blocks, &requests);
         state.unrestored = unrestored;
+        state.for_earlier_states = for_earlier_states;
         state.own_journals = own_journals;
+        state.open_windows = Some(journals.iter().flat_map(|copy| &copy.open_windows).copied().collect());
         state.lost_state = lost_state(&states, &previous, &before, &source).await?;
         state.lost_state.take_if(|time| *time < previous.time - self.keep.as_millis());
         state.earlier_loss().iter().try_for_each(|text| writeln!(out, "{text}"))?;
@@ -248,44 +262,70 @@ fn needed(bucket: &Inventory) -> Vec<(BlockKind, &FetchedBlock)> {
     bucket.described().filter(|(entry, _)| is_needed(entry)).map(|(entry, block)| (entry.kind, block)).collect()
 }
 
-/// Returns the number of blocks of a state whose samples the bucket no longer has in any resolution.
-fn count_gone(state: &State, backup: &Inventory, bucket: &Inventory) -> usize {
+/// Returns the blocks that are marked for deletion, and have the only copy of samples that were in a journal at the time of a state. The
+/// backup is about to drop its segments of these samples.
+fn marked_after_flush<'a>(
+    state: &State,
+    backup: &Inventory,
+    bucket: &'a Inventory,
+) -> BTreeMap<BlockId, &'a FetchedBlock> {
+    let from_journal = |block: &FetchedBlock| {
+        Vec::from_iter(
+            farview_block::lineage::sources(&block.meta).iter().copied().filter(|id| state.was_in_journal(*id)),
+        )
+    };
+    let saved = backup.blocks.blocks.values().filter(|block| block.is_intact());
+    let copied = needed(bucket).into_iter().filter(|(kind, _)| *kind == BlockKind::Series).map(|(_, block)| block);
+    let known = BTreeSet::from_iter(saved.chain(copied).flat_map(from_journal));
+    let is_only_copy = |block: &&FetchedBlock| {
+        block.marked_at().is_some() && block.is_intact() && from_journal(block).iter().any(|id| !known.contains(id))
+    };
+    bucket.blocks.blocks.values().filter(is_only_copy).map(|block| (block.meta.ulid, block)).collect()
+}
+
+/// Returns the blocks of a state whose samples the bucket no longer has in any resolution.
+fn gone(state: &State, backup: &Inventory, bucket: &Inventory) -> Vec<BlockId> {
     let in_use = bucket.described().filter(|(entry, _)| entry.state.is_in_use());
     let holders: Holders<'_> = in_use.map(|(_, block)| &*block.meta).collect();
     let saved = state.blocks.difference(&state.unrestored).filter_map(|id| backup.blocks.blocks.get(id));
     let is_in_use = |id: BlockId| bucket.get(id).is_some_and(|entry| entry.state.is_in_use());
-    saved.filter(|block| !is_in_use(block.meta.ulid) && !holders.have_all(&block.meta, |_| true)).count()
+    let gone = saved.filter(|block| !is_in_use(block.meta.ulid) && !holders.have_all(&block.meta, |_| true));
+    gone.map(|block| block.meta.ulid).collect()
 }
 
-/// Returns the next [`State::lost_state`]. Retention first marks blocks, and leaves the newer ones.
+/// Returns the next [`State::lost_state`]. Retention first marks blocks, and leaves the newer ones. A bucket that was lost has none of the
+/// blocks, or only those that a restore has written so far.
 async fn lost_state(
     states: &States,
     previous: &State,
     backup: &Inventory,
     bucket: &Inventory,
 ) -> anyhow::Result<Option<i64>> {
-    let is_lost = |state: &State| {
-        let count =
-            state.blocks.difference(&state.unrestored).filter(|id| backup.blocks.blocks.contains_key(id)).count();
-        count > 0
-            && state.blocks.iter().all(|id| bucket.get(*id).is_none())
-            && count_gone(state, backup, bucket) == count
-    };
+    let count_lost =
+        |state: &State| gone(state, backup, bucket).iter().filter(|id| bucket.block(**id).is_none()).count();
     if let Some(time) = previous.lost_state.filter(|time| states.times.contains(time))
-        && is_lost(&states.read(time).await?)
+        && count_lost(&states.read(time).await?) > 0
     {
         return Ok(Some(time));
     }
-    Ok(is_lost(previous).then_some(previous.time))
+    let saved = previous.blocks.difference(&previous.unrestored).filter(|id| backup.blocks.blocks.contains_key(id));
+    let unmarked = saved.clone().filter_map(|id| bucket.block(*id)).filter(|block| block.marked_at().is_none());
+    let first_written = unmarked.map(|block| block.objects.modified).min();
+    let count = count_lost(previous);
+    let is_lost = first_written.map_or(count == saved.count(), |time| time > previous.time);
+    Ok((count > 0 && is_lost).then_some(previous.time))
+}
+
+/// Returns the blocks that earlier runs have copied. This run may just have made others from lost segments.
+fn copied_blocks(backup: &Inventory) -> impl Iterator<Item = &FetchedBlock> {
+    backup.described().map(|(_, block)| block).filter(|block| !journals::lost::is_salvaged(block))
 }
 
 /// Returns whether a backup and a bucket both have blocks, and share neither a stream nor an upload.
 fn is_of_another_bucket(backup: &Inventory, bucket: &Inventory) -> bool {
     use farview_block::lineage::{labels, sources};
     let holders: Holders<'_> = backup.described().map(|(_, block)| &*block.meta).collect();
-    // This run may just have made a block of a stream that the bucket has lost.
-    let copied = backup.described().filter(|(_, block)| !journals::lost::is_salvaged(block));
-    let streams = BTreeSet::from_iter(copied.map(|(_, block)| labels(&block.meta)));
+    let streams = BTreeSet::from_iter(copied_blocks(backup).map(|block| labels(&block.meta)));
     let is_known = |block: &FetchedBlock| {
         streams.iter().any(|stream| labels(&block.meta).iter().all(|(name, value)| stream.get(name) == Some(value)))
             || sources(&block.meta).iter().any(|id| !holders.of(*id).is_empty())

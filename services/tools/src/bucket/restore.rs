@@ -85,7 +85,8 @@ impl Tool for Restore {
         let target = Inventory::read(&bucket).await?;
         let damaged = self.damaged(&bucket, &target, range).await?;
         let target = target.with_faults(&damaged);
-        let mut plan = Plan::new(&state.blocks, range, &saved, &target);
+        let flushed = states.flushed_after(&state, &saved).await?;
+        let mut plan = Plan::new(&state.blocks, &flushed, range, &saved, &target);
         ensure!(
             plan.wanted > 0
                 || !plan.problems.is_empty()

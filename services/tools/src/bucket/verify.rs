@@ -148,18 +148,20 @@ impl Tool for Verify {
             found += check_overlaps(&Vec::from_iter(blocks), out)?;
         }
         if self.ids.is_empty() && self.issues.contains(&Issue::Index) {
-            found += check_journals(&bucket, out).await?;
+            found += check_journals_and_states(&bucket, out).await?;
         }
         writeln!(out, "{} checked, {} found", counted(checked, "block"), counted(found, "fault"))?;
         Ok(found == 0)
     }
 }
 
-/// Reports the missing and damaged objects in the journals of a bucket or a backup. Returns their number.
-async fn check_journals(bucket: &Bucket, out: &mut dyn Write) -> anyhow::Result<usize> {
+/// Reports the missing and damaged objects of journals, and the missing blocks of the states of a backup. Returns their number.
+async fn check_journals_and_states(bucket: &Bucket, out: &mut dyn Write) -> anyhow::Result<usize> {
     let mut faults = journals::find_faults(bucket).await?;
     faults.extend(journals::find_faults(&bucket.within(Buckets::OTHER_JOURNALS)).await?);
-    faults.extend(States::list(bucket).await?.lost_journal_ends().await?);
+    let states = States::list(bucket).await?;
+    faults.extend(states.lost_journal_ends().await?);
+    faults.extend(states.lost_blocks().await?);
     faults.iter().try_for_each(|fault| writeln!(out, "{fault}"))?;
     Ok(faults.len())
 }

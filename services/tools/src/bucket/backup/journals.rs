@@ -55,6 +55,8 @@ pub(in crate::bucket) struct JournalCopy {
     pub(in crate::bucket) report: Report,
     /// The keys of the last entry and the last segments of each journal that is copied.
     pub(in crate::bucket) ends: Vec<String>,
+    /// The starts of the windows whose samples these journals have not written to blocks, in ms.
+    pub(in crate::bucket) open_windows: Vec<i64>,
     segments: Vec<String>,
     entries: Vec<String>,
     obsolete: Vec<String>,
@@ -113,6 +115,7 @@ impl JournalCopy {
             report: Report::default(),
             restored: Vec::new(),
             ends: Vec::new(),
+            open_windows: Vec::new(),
             segments: Vec::new(),
             entries: Vec::new(),
             obsolete: Vec::new(),
@@ -138,11 +141,15 @@ impl JournalCopy {
         let Comparison { folder, live, saved, .. } = both;
         match self.relation(live, saved, Direction::Backup).await? {
             Relation::Continues => {
+                both.flush_again(TimeRange::ALL, &mut self.report).await?;
                 both.salvage(&mut self.report).await?;
                 self.add(folder, live, saved);
                 self.add_changed(live, saved).await?;
             }
-            Relation::Replaced => self.add(folder, live, &Journal::default()),
+            Relation::Replaced => {
+                both.flush_again(TimeRange::ALL, &mut self.report).await?;
+                self.add(folder, live, &Journal::default());
+            }
             Relation::InUse | Relation::Conflicts => {
                 self.report.problems.push(format!(
                     "{folder} is left out, because the backup has another or a newer journal there; run 'farview tools bucket restore' \
@@ -192,6 +199,7 @@ impl JournalCopy {
         self.entries.extend(source.catalog.difference(&earlier.catalog).cloned());
         self.replaced.extend([LATE_BACKLOGS, DECLARED_GONE].map(|name| format!("{folder}/{name}")));
         self.ends.extend(source.last_objects().cloned());
+        self.open_windows.extend(source.unflushed.values().map(|cut| cut.range().mint));
         self.report.problems.extend(source.losses(&self.from, earlier));
     }
 

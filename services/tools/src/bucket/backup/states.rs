@@ -3,11 +3,13 @@
 
 use anyhow::Context;
 use farview_block::deletions::Request;
+use farview_block::lineage::sources;
 use farview_block::{BlockId, BlockState, Inventory};
+use farview_model::time::{BLOCK_DURATION, rfc3339};
 use farview_objstore::Bucket;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const FOLDER: &str = "farview/backups";
 /// Maximum size of a state, in bytes. That is enough for two million blocks.
@@ -30,7 +32,13 @@ pub(in crate::bucket) struct State {
     /// The names of the journals whose members upload their blocks to the bucket.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(in crate::bucket) own_journals: BTreeSet<String>,
-    /// The time of a recent state of which the bucket has lost all blocks.
+    /// The starts of the windows whose samples were only in journals, in ms. Their blocks are in later states. Earlier versions lack this.
+    #[serde(default)]
+    pub(in crate::bucket) open_windows: Option<BTreeSet<i64>>,
+    /// The blocks that were marked for deletion, and have samples from the [`Self::open_windows`] of the previous state.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(in crate::bucket) for_earlier_states: BTreeSet<BlockId>,
+    /// The time of a recent state that the bucket has lost, and has not got back completely.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::bucket) lost_state: Option<i64>,
     /// Those of the blocks that the bucket lacks, because they were made from [lost segments](super::journals::lost).
@@ -59,6 +67,8 @@ impl State {
             deletions,
             journal_ends: Vec::new(),
             own_journals: BTreeSet::new(),
+            open_windows: None,
+            for_earlier_states: BTreeSet::new(),
             lost_state: None,
             unrestored: BTreeSet::new(),
         }
@@ -74,11 +84,25 @@ impl State {
 
     /// Describes [`Self::lost_state`].
     pub(in crate::bucket) fn earlier_loss(&self) -> Option<String> {
-        let time = farview_model::time::rfc3339(self.lost_state?);
+        let time = rfc3339(self.lost_state?);
         Some(format!(
-            "the bucket has lost all blocks of the state of {time}, so the newest state lacks them; unless they have expired, run \
+            "the bucket has lost blocks of the state of {time}, so the newest state lacks them; unless they have expired, run \
              'farview tools bucket restore --state={time}'"
         ))
+    }
+
+    /// Returns the blocks that the backup keeps together with this state.
+    fn kept_blocks(&self) -> Vec<BlockId> {
+        self.blocks.union(&self.for_earlier_states).copied().collect()
+    }
+
+    /// Returns whether a source of a block may have samples that were only in a journal at the time of this state.
+    pub(super) fn was_in_journal(&self, source: BlockId) -> bool {
+        let start = source.time();
+        match &self.open_windows {
+            Some(windows) => windows.contains(&start),
+            None => start % BLOCK_DURATION == 0 && (self.time - 2 * BLOCK_DURATION..=self.time).contains(&start),
+        }
     }
 
     pub(in crate::bucket) fn deletions(&self) -> impl Iterator<Item = Request> {
@@ -119,10 +143,62 @@ impl States {
         }
     }
 
+    /// Describes the blocks that states need and that the backup lacks. An operator may remove [`State::unrestored`] ones.
+    pub(in crate::bucket) async fn lost_blocks(&self) -> anyhow::Result<Vec<String>> {
+        let mut problems = Vec::new();
+        let mut last_needed = BTreeMap::new();
+        let mut optional = BTreeSet::new();
+        for time in &self.times {
+            match self.read(*time).await {
+                Ok(state) => {
+                    last_needed.extend(state.kept_blocks().into_iter().map(|id| (id, *time)));
+                    optional.extend(state.unrestored);
+                }
+                // `lost_journal_ends` reports the newest state.
+                Err(error) => problems.extend((self.times.last() != Some(time)).then(|| error.to_string())),
+            }
+        }
+        if !last_needed.is_empty() {
+            let backup = Inventory::read(&self.backup).await?;
+            last_needed.retain(|id, _| backup.block(*id).is_none() && !optional.contains(id));
+        }
+        problems.extend(last_needed.into_iter().map(|(id, time)| {
+            let key = key(time);
+            let time = rfc3339(time);
+            format!("{id}: the state of {time} needs this block, but the backup lacks it; run 'backup' again, or remove {key} to give that state up")
+        }));
+        Ok(problems)
+    }
+
     /// Returns the blocks of the states at these times.
     pub(in crate::bucket) async fn blocks(&self, times: &[i64]) -> anyhow::Result<BTreeSet<BlockId>> {
         let states = stream::iter(times).map(|time| self.read(*time)).buffered(READS_AT_ONCE);
-        states.map_ok(|state| stream::iter(state.blocks).map(Ok)).try_flatten().try_collect().await
+        states.map_ok(|state| stream::iter(state.kept_blocks()).map(Ok)).try_flatten().try_collect().await
+    }
+
+    /// Returns the blocks of later states that have the samples which were only in journals at the time of `state`. The backup keeps only the
+    /// newest journals.
+    pub(in crate::bucket) async fn flushed_after(
+        &self,
+        state: &State,
+        backup: &Inventory,
+    ) -> anyhow::Result<BTreeSet<BlockId>> {
+        let sources_of = |id: &BlockId| backup.blocks.blocks.get(id).map_or(&[][..], |block| sources(&block.meta));
+        let from_journal = |id: &BlockId| sources_of(id).iter().copied().filter(|one| state.was_in_journal(*one));
+        let mut known = BTreeSet::from_iter(state.blocks.iter().flat_map(from_journal));
+        let mut found = BTreeSet::new();
+        for time in self.times.iter().filter(|time| **time > state.time) {
+            let later = self.read(*time).await?;
+            let new =
+                later.kept_blocks().into_iter().filter(|id| from_journal(id).any(|source| !known.contains(&source)));
+            found.extend(new);
+            known.extend(found.iter().flat_map(from_journal));
+            let windows = state.open_windows.as_ref().zip(later.open_windows.as_ref());
+            if windows.is_some_and(|(own, others)| own.is_disjoint(others)) {
+                break;
+            }
+        }
+        Ok(found)
     }
 
     /// Adds the newest state.

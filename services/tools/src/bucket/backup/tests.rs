@@ -258,3 +258,109 @@ async fn restore_keeps_expired_blocks_and_flushed_logs_that_are_newer_than_the_b
         );
     }
 }
+
+async fn restore_first_state(bucket: &tempfile::TempDir, backup: &tempfile::TempDir) -> bool {
+    let first = States::list(&journal(backup, &[], &[], "").await).await.unwrap().times[0];
+    let flags = flags(bucket, backup).into_iter().chain([format!("--state={}", rfc3339(first))]);
+    farview_config::parse::<Restore>(flags).unwrap().run(&mut Vec::new()).await.unwrap()
+}
+
+#[tokio::test]
+async fn an_earlier_state_has_the_samples_that_were_only_in_its_journal() {
+    let [live, saved, empty] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let (bucket, _) = saved_log(&live, &saved).await;
+    let source = write_cut(&bucket).await;
+    journal(&live, &[(3, &format!(r#""done":{{"cut":2,"samples":2,"sources":["{source}"]}}"#))], &[], "a").await;
+    assert!(run::<Backup>(&live, &saved).await.0);
+    // A block that arrives after the next state does not belong to the first one.
+    let other = tempfile::tempdir().unwrap();
+    let late = journal(&other, &[(1, r#""journal":{}"#)], &[], "a").await;
+    write_cut(&late).await;
+    let late_block = Inventory::read(&late).await.unwrap().entries().next().unwrap().id.to_string();
+    std::fs::rename(other.path().join(&late_block), live.path().join(&late_block)).unwrap();
+    assert!(run::<Backup>(&live, &saved).await.0);
+
+    assert!(restore_first_state(&empty, &saved).await);
+    let restored = Inventory::read(&journal(&empty, &[], &[], "").await).await.unwrap();
+    let sources = restored.described().flat_map(|(_, block)| farview_block::lineage::sources(&block.meta));
+    assert_eq!(Vec::from_iter(sources), [&source]);
+}
+
+#[tokio::test]
+async fn a_backup_saves_a_flushed_log_whose_block_is_lost_although_it_has_never_seen_that_log() {
+    for has_run_before in [false, true] {
+        let [live, saved, other] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        journal(&live, &[(1, r#""journal":{}"#)], &[], "a").await;
+        assert!(!has_run_before || run::<Backup>(&live, &saved).await.0);
+        saved_log(&live, &other).await;
+        journal(&live, &[(3, r#""done":{"cut":2,"samples":2}"#)], &[], "a").await;
+        let (is_done, said) = run::<Backup>(&live, &saved).await;
+        assert!(!is_done && said.contains("restore --id="), "{said}");
+    }
+}
+
+#[tokio::test]
+async fn a_backup_during_a_restore_does_not_hide_the_blocks_that_are_still_lost() {
+    let [live, saved, other] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let bucket = journal(&live, &[(1, r#""journal":{}"#)], &[], "a").await;
+    write_cut(&bucket).await;
+    let (log, _) = saved_log(&other, &tempfile::tempdir().unwrap()).await;
+    write_cut(&log).await;
+    let second = Inventory::read(&log).await.unwrap().entries().next().unwrap().id.to_string();
+    std::fs::rename(other.path().join(&second), live.path().join(&second)).unwrap();
+    assert!(run::<Backup>(&live, &saved).await.0);
+    let first =
+        Inventory::read(&bucket).await.unwrap().entries().map(|one| one.id.to_string()).find(|id| *id != second);
+    std::fs::remove_dir_all(live.path().join(second)).unwrap();
+    let restored = std::fs::File::open(live.path().join(first.unwrap()).join("meta.json")).unwrap();
+    restored.set_modified(std::time::SystemTime::now() + std::time::Duration::from_secs(1)).unwrap();
+
+    run::<Backup>(&live, &saved).await;
+    let (is_done, said) = run::<Restore>(&live, &saved).await;
+    assert!(!is_done && said.contains("restore --state="), "{said}");
+}
+
+#[tokio::test]
+async fn verify_names_a_block_that_the_backup_has_lost() {
+    let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let bucket = journal(&live, &[(1, r#""journal":{}"#)], &[], "a").await;
+    write_cut(&bucket).await;
+    assert!(run::<Backup>(&live, &saved).await.0);
+    let id = Inventory::read(&bucket).await.unwrap().entries().next().unwrap().id.to_string();
+    std::fs::remove_dir_all(saved.path().join(&id)).unwrap();
+    let (is_intact, said) = run::<Verify>(&saved, &live).await;
+    assert!(!is_intact && said.contains(&id), "{said}");
+    assert!(run::<Backup>(&live, &saved).await.0 && run::<Verify>(&saved, &live).await.0);
+}
+
+#[tokio::test]
+async fn a_bucket_is_not_its_own_backup() {
+    let live = tempfile::tempdir().unwrap();
+    write_cut(&journal(&live, &[(1, r#""journal":{}"#)], &[], "a").await).await;
+    let error = farview_config::parse::<Backup>(flags(&live, &live)).unwrap().run(&mut Vec::new()).await.unwrap_err();
+    assert!(error.to_string().contains("names the bucket itself"), "{error}");
+}
+
+#[tokio::test]
+async fn the_samples_of_a_state_survive_a_wrong_retention_that_hits_their_first_block() {
+    use farview_block::{DeletionMark, MarkReason};
+    let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (bucket, keys) = saved_log(&live, &saved).await;
+    let source = write_cut(&bucket).await;
+    let done = format!(r#""done":{{"cut":2,"samples":2,"sources":["{source}"]}}"#);
+    journal(&live, &[(3, &done), (4, r#""deleted":{"cut":2}"#)], &[], "a").await;
+    for key in &keys {
+        bucket.delete(key).await.unwrap();
+    }
+    let id = Inventory::read(&bucket).await.unwrap().entries().next().unwrap().id;
+    change::mark(&bucket, DeletionMark::new(id, &MarkReason::Expired, bucket.now())).await.unwrap();
+    assert!(run::<Backup>(&live, &saved).await.0);
+    std::fs::remove_dir_all(live.path().join(id.to_string())).unwrap();
+    let deleting = flags(&live, &saved).into_iter().chain(["--delete".to_owned()]);
+    assert!(farview_config::parse::<Backup>(deleting).unwrap().run(&mut Vec::new()).await.unwrap());
+
+    assert!(run::<Restore>(&live, &saved).await.0);
+    assert_eq!(Inventory::read(&bucket).await.unwrap().entries().count(), 0);
+    assert!(restore_first_state(&live, &saved).await);
+    assert_eq!(Inventory::read(&bucket).await.unwrap().get(id).unwrap().state, BlockState::Current);
+}

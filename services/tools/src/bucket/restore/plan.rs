@@ -105,9 +105,16 @@ pub(super) struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    /// Plans to restore those of the blocks `ids` of the backup `saved` that have samples in `range`.
-    pub(super) fn new(ids: &BTreeSet<BlockId>, range: TimeRange, saved: &'a Inventory, target: &Inventory) -> Self {
+    /// Plans to restore those of the blocks `ids` of the backup `saved` that have samples in `range`. The `later` blocks are added to them.
+    pub(super) fn new(
+        ids: &BTreeSet<BlockId>,
+        later: &BTreeSet<BlockId>,
+        range: TimeRange,
+        saved: &'a Inventory,
+        target: &Inventory,
+    ) -> Self {
         let mut plan = Self::default();
+        let ids = &plan.with_later(ids, later, range, saved, target);
         let wanted = plan.select(ids, range, saved, target);
         let is_usable = |block: &FetchedBlock| block.is_intact() && block.deletion != Some(DeletionMark::LONG_AGO);
         let existing =
@@ -183,6 +190,32 @@ impl<'a> Plan<'a> {
                 self.add(&Item::new(entry.kind, block, target), target);
             }
         }
+    }
+
+    /// Adds later blocks to those of a state, except for those that would replace them with fewer series.
+    fn with_later(
+        &mut self,
+        ids: &BTreeSet<BlockId>,
+        later: &BTreeSet<BlockId>,
+        range: TimeRange,
+        saved: &Inventory,
+        target: &Inventory,
+    ) -> BTreeSet<BlockId> {
+        let item = |id: &BlockId| Some(Item::new(BlockKind::Series, saved.blocks.blocks.get(id)?, target));
+        let own = std::cell::LazyCell::new(|| Vec::from_iter(ids.iter().filter_map(item)));
+        let mut all = ids.clone();
+        for block in later.iter().filter_map(item).filter(|one| one.block.meta.range().overlaps(range)) {
+            if own.iter().any(|earlier| block.is_reduced_from(earlier)) {
+                self.problems.push(format!(
+                    "{}: not restored, because it lacks series of this state; it has the samples that were only in a journal at that \
+                     time, so restore it into an empty bucket if you need these",
+                    block.id()
+                ));
+            } else {
+                all.insert(block.id());
+            }
+        }
+        all
     }
 
     /// Returns the blocks to restore, and records those that are damaged in the backup.
