@@ -188,6 +188,12 @@ impl<T: Default + DeserializeOwned> Watched<T> {
     }
 }
 
+/// Returns the hashring whose external labels a tenant gets. As in Thanos, one that lists it by name counts also after one for all tenants.
+fn with_labels_of<'a>(hashrings: &'a [Hashring], tenant: &str) -> Option<&'a Hashring> {
+    let by_name = hashrings.iter().find(|ring| ring.listed.iter().any(|name| name == tenant));
+    by_name.or_else(|| hashrings.iter().find(|ring| ring.has(tenant)))
+}
+
 /// Returns the endpoints of all hashrings.
 pub(crate) fn endpoints(flags: &TenantFlags) -> Result<BTreeSet<String>, farview_config::Error> {
     Ok(flags.hashrings.parse::<Vec<Hashring>>()?.into_iter().flatten().flat_map(|ring| ring.endpoints).collect())
@@ -307,7 +313,7 @@ impl Tenants {
         let folders =
             std::fs::read_dir(path).into_iter().flatten().flatten().filter(|entry| entry.path().join("wal").exists());
         for tenant in folders.filter_map(|entry| entry.file_name().into_string().ok()) {
-            if let Some(ring) = hashrings.iter().find(|ring| ring.has(&tenant))
+            if let Some(ring) = with_labels_of(&hashrings, &tenant)
                 && !ring.labels.is_empty()
                 && !ring.listed.contains(&tenant)
             {
@@ -352,7 +358,7 @@ impl Tenants {
 
     pub(crate) fn external_labels(&self, tenant: &str) -> Result<Labels, Refusal> {
         let hashrings = self.hashrings.content.load();
-        let own = match hashrings.iter().find(|ring| ring.has(tenant)) {
+        let own = match with_labels_of(&hashrings, tenant) {
             Some(ring) => ring.labels.clone(),
             None if hashrings.is_empty() => Labels::empty(),
             // The sender keeps its samples until the tenant has been added.
@@ -387,6 +393,15 @@ impl Tenants {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn a_tenant_gets_the_labels_of_the_hashring_that_lists_it() {
+        let text = r#"[{"hashring": "all"}, {"tenants": ["*"], "tenant_matcher_type": "glob", "external_labels": {"region": "any"}},
+            {"tenants": ["a"], "external_labels": {"region": "eu"}}]"#;
+        let hashrings: Vec<super::Hashring> = farview_config::yaml::from_str(text, "test").unwrap();
+        let region = |tenant| super::with_labels_of(&hashrings, tenant).unwrap().labels.get("region");
+        assert_eq!([region("a"), region("b")], [Some("eu"), None]);
+    }
+
     #[test]
     fn the_folder_of_a_tenant_with_a_slash_is_found() {
         let dir = tempfile::tempdir().unwrap();
