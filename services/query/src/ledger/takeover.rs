@@ -181,6 +181,10 @@ impl Ledger {
         if record.data.is_empty() || !record.role().has_journal() {
             return false;
         }
+        // For a tenant without samples, Thanos announces times that begin at the last one. Its volume has nothing to take over.
+        if self.has_left(record) && self.siblings(record).any(|new| new.shards.is_some()) {
+            record.data.retain(|_, times| times.mint < i64::MAX);
+        }
         for (_, member) in self.present.values().filter(|(other, _)| other.component == record.component) {
             if let Some(inherited) = member.shards.as_ref().and_then(|shards| shards.inherited.as_ref()) {
                 let unserved = self.unserved_sets(member, |set| record.data.contains_key(set), lost_stores, now);

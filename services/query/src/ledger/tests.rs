@@ -570,6 +570,15 @@ fn a_receiver_of_thanos_is_replaced_when_a_store_serves_the_blocks_of_its_volume
 }
 
 #[test]
+fn a_receiver_of_thanos_without_samples_is_replaced_at_once() {
+    let thanos = |set, mint| info("receive", &[set], mint, i64::MAX);
+    let shards = Some(ShardsInfo { group: "journal".to_owned(), slots: Slots::ALL, ..ShardsInfo::default() });
+    let mut service = Service::new();
+    service.set("receivers", [up("0", thanos("edge/0", i64::MAX)), up("1", thanos("edge/1", START - DAY))]);
+    assert_eq!(service.set("receivers", [up("new", EndpointInfo { shards, ..thanos("edge", START) })]).named(), ["1"]);
+}
+
+#[test]
 fn a_receiver_does_not_answer_for_a_store_with_the_blocks_of_thanos() {
     let times = TimeRange::new(START - DAY, START - MINUTE);
     for (set, has_volume) in [("edge/0", false), ("edge", true)] {
