@@ -200,6 +200,10 @@ async fn only_the_configured_header_of_a_frontend_names_the_tenant() {
     let frontend = start(dir.path(), "query-frontend", &flags).await;
     until("the tenant sees its series", async || sees_bank(&frontend, "bank", "shop").await).await;
     assert!(!sees_bank(&frontend, "shop", "bank").await && !sees_bank(&frontend, "", "bank").await);
+    let request = http().get(format!("{}/api/v1/query?query=pushed", frontend.url()));
+    let refusal = request.header("THANOS-TENANT", "shop").send().await.unwrap();
+    assert_eq!(refusal.status(), 400);
+    assert!(refusal.text().await.unwrap().contains("use the header x-org"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -241,6 +245,7 @@ async fn reading_everything_and_administering_are_separate_rights() {
     until("the ruler has read the series of a tenant", async || total("reader").await.contains("__name__")).await;
     assert!(!total("tenant").await.contains("__name__") && !total("any").await.contains("__name__"));
     assert!(total("any").await.contains("query_all"));
+    assert_eq!(send("reader", "GET /api/v1/query?query=1").await.headers()["cache-control"], "no-store");
     for (route, expected) in [
         ("GET /api/v1/labels", [200, 200, 200, 403]),
         ("GET /api/v1/doctor", [400, 400, 200, 403]),
@@ -653,6 +658,30 @@ async fn the_last_user_can_be_removed_and_the_doctor_reports_an_empty_access_fil
         .await;
     std::fs::write(&users, "users:\n").unwrap();
     until("the token is refused", async || ask().await.status() == 401).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_doctor_reports_a_tenant_label_that_no_series_has() {
+    for (label, is_reported) in [("team", true), ("tenant_id", false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let users = dir.path().join("users.yml");
+        std::fs::write(&users, "users: [{name: root, token: secret, query_all: true}]").unwrap();
+        let (all, url) = start_all(dir.path(), &[]).await;
+        push(&url, now()).await;
+        let flags = [
+            format!("--farview.access-file={}", users.display()),
+            format!("--query.tenant-label-name={label}"),
+            format!("--endpoint={}", all.grpc),
+        ];
+        let query = start(dir.path(), "query", &flags).await;
+        let ask = async |path: &str| {
+            let request = http().get(format!("{}/api/v1/{path}", query.url())).bearer_auth("secret");
+            request.send().await.unwrap().text().await.unwrap()
+        };
+        until("the series has arrived", async || ask("query?query=pushed").await.contains("tenant_id")).await;
+        let report = ask("doctor?max_age=0s").await;
+        assert_eq!(report.contains("but no series has it"), is_reported, "{report}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

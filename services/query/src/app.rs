@@ -16,6 +16,7 @@ use crate::select::Fanout;
 use anyhow::Context;
 use axum::Router;
 use axum::extract::{Request, State};
+use axum::http::header::CACHE_CONTROL;
 use axum::http::{HeaderName, HeaderValue};
 use axum::middleware::map_request_with_state;
 use axum::routing::get;
@@ -28,6 +29,7 @@ use std::time::Duration;
 use tower_http::CompressionLevel;
 use tower_http::compression::CompressionLayer;
 use tower_http::cors::CorsLayer;
+use tower_http::set_header::SetResponseHeaderLayer;
 
 /// A query service whose sockets are bound.
 pub struct App {
@@ -66,7 +68,9 @@ fn routes(config: &Config, api: Arc<Api>, process: &Process) -> anyhow::Result<R
     if let Some(path) = &config.web.access_file {
         let access = Access::open(path, &config.web.tenant_header)?;
         access.report_to(&process.facts);
-        routes = access.protect(routes, api::right_for);
+        // A shared cache, such as that of Thanos' query frontend, would give an answer to other users without asking for their rights.
+        let uncached = SetResponseHeaderLayer::if_not_present(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        routes = access.protect(routes, api::right_for).layer(uncached);
         process.change_other_routes(|others| {
             access
                 .protect(others, |request| if request.method().is_safe() { Right::QueryAll } else { Right::Administer })

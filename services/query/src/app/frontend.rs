@@ -5,6 +5,7 @@
 
 mod limits;
 
+use crate::api::error::ApiError;
 use crate::api::params::Params;
 use crate::config::frontend::FrontendFlags;
 use anyhow::Context;
@@ -19,6 +20,7 @@ use farview_bootstrap::{CancellationToken, HttpServer, Process, Servers, Service
 use farview_config::tls::TlsClientSection;
 use farview_config::{Error, Flags, redact_url};
 use farview_httpclient::{HttpClient, HttpClientConfig};
+use farview_model::ErrorKind;
 use farview_telemetry::spans;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -168,6 +170,15 @@ async fn forward(State(downstream): State<Arc<Downstream>>, request: Request) ->
     }
     // Only the configured header counts. Any client can send the usual one.
     let tenant = head.headers.get(&downstream.tenant_header).filter(|value| !value.is_empty());
+    let is_other = |usual: &HeaderValue| !usual.is_empty() && Some(usual) != downstream.default_tenant.as_ref();
+    if tenant.is_none() && head.headers.get(TENANT).is_some_and(is_other) {
+        // The client would take the series of the default tenant for its own.
+        let own = &downstream.tenant_header;
+        let text = format!(
+            "the request names its tenant in THANOS-TENANT: use the header {own} (--query-frontend.tenant-header)"
+        );
+        return ApiError::new(ErrorKind::Invalid, text).into_response();
+    }
     let tenant = tenant.or(downstream.default_tenant.as_ref()).cloned();
     let forwarded = head.headers.iter().filter(|(name, _)| downstream.forwards(name));
     head.headers = forwarded.map(|(name, value)| (name.clone(), value.clone())).collect();

@@ -152,6 +152,8 @@ pub struct Metrics {
     pub series: u64,
     /// The metrics.
     pub largest: Vec<Metric>,
+    /// Whether there are series, and none has the label by which the query service separates tenants.
+    pub lack_tenant_label: bool,
 }
 
 /// A metric and its numbers of series.

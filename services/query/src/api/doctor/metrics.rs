@@ -28,11 +28,15 @@ pub(super) async fn largest(api: &Api, is_complete: bool) -> Result<Metrics, Str
     found.map_err(|error| error.to_string())
 }
 
-/// Counts the series of a metric at a time, up to `limit`. Returns `None` if data are missing.
 async fn count(api: &Api, metric: &str, time: i64, limit: usize) -> Result<Option<u64>, ApiError> {
+    count_matching(api, Matcher::equal(METRIC_NAME, metric), time, limit).await
+}
+
+/// Counts series at a time, up to `limit`. Returns `None` if data are missing.
+async fn count_matching(api: &Api, matcher: Matcher, time: i64, limit: usize) -> Result<Option<u64>, ApiError> {
     let run = Params::internal().run_with(&api.settings, true, api.engine.budget())?;
     let _cancel = run.cancelled.clone().drop_guard();
-    let matchers = Vec::from_iter([Matcher::equal(METRIC_NAME, metric)].into_iter().chain(usage::survey()));
+    let matchers = Vec::from_iter([matcher].into_iter().chain(usage::survey()));
     let mut batches =
         api.engine.fanout.select(&run, SelectRequest { limit, ..cardinality::request(&run, &matchers, time, 0) })?;
     let mut count = 0;
@@ -82,5 +86,12 @@ async fn find(api: &Api, limit: usize) -> Result<Metrics, ApiError> {
             metric.is_unused = run.is_complete() && unused.contains(&metric.name);
         }
     }
-    Ok(Metrics { series: status.head_stats.map_or(0, |head| head.num_series), largest })
+    let series = status.head_stats.map_or(0, |head| head.num_series);
+    let mut lack_tenant_label = false;
+    if let Some(label) = api.settings.tenancy.enforced_label.as_ref().filter(|_| series > 0) {
+        // A selector for all metrics may exceed a limit, which shows that series have the label.
+        let count = count_matching(api, Matcher::equal(label, "").negated(), now, 1).await;
+        lack_tenant_label = matches!(count, Ok(Some(0)));
+    }
+    Ok(Metrics { series, largest, lack_tenant_label })
 }

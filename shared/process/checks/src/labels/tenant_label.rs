@@ -1,4 +1,4 @@
-//! A query service that separates tenants by another label than its receivers set.
+//! A query service that separates tenants by another label than its series have.
 
 use crate::Severity::Critical;
 use crate::{Check, Finding, Installation};
@@ -11,7 +11,7 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
         query.flag("query.enforce-tenancy") == "true" || !query.flag("farview.access-file").is_empty()
     };
     let mut findings = Vec::new();
-    for (query, _) in installation.queries().filter(|(query, _)| has_tenants(query)) {
+    for (query, facts) in installation.queries().filter(|(query, _)| has_tenants(query)) {
         let enforced = query.flag("query.tenant-label-name");
         let receivers = installation.all("receive").filter(|receiver| installation.reads(query, receiver));
         let mut labels = receivers.map(|receiver| receiver.flag("receive.tenant-label-name"));
@@ -24,6 +24,14 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
                 ),
                 "Tenants do not see their pushed series, and a sender can add series to the answers for another tenant.",
                 format!("Set --query.tenant-label-name={set}."),
+            );
+            findings.push(finding.at(query));
+        } else if facts.metrics.as_ref().is_some_and(|metrics| metrics.lack_tenant_label) {
+            let finding = Finding::new(
+                Critical,
+                format!("The query service selects tenants by the label {enforced}, but no series has it."),
+                "Tenants get empty answers.",
+                "Set --query.tenant-label-name to the label of the receivers, or add it to the external labels of Prometheus.",
             );
             findings.push(finding.at(query));
         }
