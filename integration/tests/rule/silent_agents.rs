@@ -3,11 +3,15 @@
 use super::bucket::{push, scrapes};
 use super::{arrival, now, rule_arguments};
 use farview_integration::alerts::{Inbox, Received};
+use farview_integration::process::http;
 use farview_model::{Labels, STALE_NAN_BITS, Series};
+use std::collections::BTreeSet;
 
 /// With the offset, the ruler evaluates times whose samples have all been pushed already.
 const RULES: &str = "groups: [{name: a, query_offset: 3m, rules: [
     {alert: Hot, expr: 'last_over_time(hot[40s]) > 0'},
+    {alert: Pending, expr: 'last_over_time(hot[40s]) > 0', for: 1h},
+    {alert: Rare, expr: 'rare > 0'},
     {record: 'instance:hot', expr: 'max by (cluster, instance) (last_over_time(hot[40s]))'},
     {alert: Recorded, expr: 'instance:hot > 0'}]}]";
 
@@ -29,7 +33,7 @@ async fn an_alert_ends_beside_a_silent_agent_only_if_a_running_one_answers_for_i
     let inbox = Inbox::start(None).await.unwrap();
     let mut flags = rule_arguments(dir.path(), RULES, &inbox);
     flags.extend(["--no-farview.compaction", "--query.replica-label=prometheus_replica"].map(str::to_owned));
-    let (_all, url) = crate::receive::start_all(dir.path(), &Vec::from_iter(flags.iter().map(String::as_str))).await;
+    let (all, url) = crate::receive::start_all(dir.path(), &Vec::from_iter(flags.iter().map(String::as_str))).await;
     // The ruler reaches this time in 15 to 30 seconds.
     let end = (now() - 150_000) / 15_000 * 15_000;
     let until = |last: i64| scrapes(end - 20 * 60_000, last).into_iter().map(|time| (time, 1.0));
@@ -47,6 +51,8 @@ async fn an_alert_ends_beside_a_silent_agent_only_if_a_running_one_answers_for_i
         series("b", "hot", "failing", until(end - 120_000)),
         series("c", "up", "cut-off", until(end)),
         series("c", "hot", "cut-off", until(end)),
+        // Its last sample is older than its alert, and leaves the lookback 30 seconds after the others have stopped.
+        series("c", "rare", "cut-off", until(end - 270_000)),
     ];
     push(&url, &pushed).await;
     let end_of = async |name, instance: &str| {
@@ -60,6 +66,13 @@ async fn an_alert_ends_beside_a_silent_agent_only_if_a_running_one_answers_for_i
             assert!(alert.is_firing() && alert.annotations["missing_data"].to_string().contains("west"), "{alert:?}");
         }
     }
+    let alerts = http().get(format!("{}/rule/api/v1/alerts", all.url())).send().await.unwrap();
+    let alerts: serde_json::Value = serde_json::from_str(&alerts.text().await.unwrap()).unwrap();
+    let labels = alerts["data"]["alerts"].as_array().unwrap().iter().map(|alert| &alert["labels"]);
+    let pending =
+        labels.filter(|labels| labels["alertname"] == "Pending").map(|labels| labels["instance"].as_str().unwrap());
+    assert_eq!(BTreeSet::from_iter(pending), ["cut-off", "failing"].into());
+    arrival(&inbox, "Rare", 0, |alert| alert.is_firing() && alert.annotations.get("missing_data").is_some()).await;
     push(&url, &[series("c", "up", "cut-off", afterwards(1.0)), series("c", "hot", "cut-off", afterwards(0.0))]).await;
     for name in ["Hot", "Recorded"] {
         end_of(name, "cut-off").await;

@@ -1,4 +1,4 @@
-//! Keeps the firing alerts whose series only a silent agent may still have.
+//! Keeps the alerts whose series only a silent agent may still have.
 //!
 //! Rules go on while one agent of a sender is silent, because the others answer for it. But they may lack one of its targets or metrics, or
 //! fail to reach a target. Waiting for these would stop the rules of a cluster whenever a node with an agent is removed. So the ruler looks for
@@ -17,7 +17,7 @@ use crate::client::{Query, seconds};
 use farview_model::rules::AlertState;
 use farview_model::{Labels, Matcher, TimeRange};
 use farview_rules::{AffectedResults, Alert, Pattern, RuleState, Strategy};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use tokio::time::timeout;
 
@@ -31,7 +31,7 @@ const MAX_GRACE: i64 = 2 * 60_000;
 /// Returns whether [`keep`] has to check the next evaluation of a rule.
 pub(super) fn may_apply(state: &RuleState, scope: &Scope) -> bool {
     scope.group().strategy != Strategy::Warn
-        && state.state() == AlertState::Firing
+        && state.state() != AlertState::Inactive
         && (state.alerts().any(|alert| alert.unanswered.is_some())
             || !scope.shared.client.silent_agents.senders().is_empty())
 }
@@ -44,16 +44,20 @@ pub(super) async fn keep(
     number: usize,
     t: i64,
 ) -> AffectedResults {
-    let has_ended =
-        |alert: &&mut Alert| alert.state == AlertState::Firing && after.fired_since(&alert.labels, i64::MAX).is_none();
-    let mut ending = Vec::from_iter(before.alerts_mut().filter(has_ended));
     let rules = Rules::behind(scope, number);
+    let active = HashSet::<&Labels>::from_iter(after.alerts().map(|alert| &alert.labels));
+    // A pending alert on a total would fire with the next short incident of any other target.
+    let is_of_target = |alert: &Alert| rules.keeps("instance") && alert.labels.get("instance").is_some();
+    let has_ended = |alert: &&mut Alert| {
+        !active.contains(&alert.labels) && (alert.state == AlertState::Firing || is_of_target(alert))
+    };
+    let mut ending = Vec::from_iter(before.alerts_mut().filter(has_ended));
     let offset = scope.group().query_offset;
     let first_end = |alert: &Alert| alert.unanswered.as_ref().map_or(t, |(_, times)| times.mint.min(t));
     for (sender, since) in scope.shared.client.silent_agents.senders() {
-        // A series counts if it has stopped while the condition of the alert was true.
+        // A series counts if the alert can have read it. Its last sample may be the one with which the alert began.
         let times =
-            |alert: &Alert| TimeRange::new((alert.active_at - offset).max(since - LOOKBACK), first_end(alert) - offset);
+            |alert: &Alert| TimeRange::new((alert.active_at - offset).max(since) - LOOKBACK, first_end(alert) - offset);
         let of_sender = rules.results_of(&sender.labels, &sender);
         let alerts = Vec::from_iter(
             ending.iter_mut().filter(|alert| of_sender.matches(&alert.labels) && !times(alert).is_empty()),
