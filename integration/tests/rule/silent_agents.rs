@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 const RULES: &str = "groups: [{name: a, query_offset: 3m, rules: [
     {alert: Hot, expr: 'last_over_time(hot[40s]) > 0'},
     {alert: Pending, expr: 'last_over_time(hot[40s]) > 0', for: 1h},
+    {alert: Brief, expr: 'last_over_time(hot{instance=\"cut-off\"}[20s]) > 0'},
     {alert: Rare, expr: 'rare > 0'},
     {record: 'instance:hot', expr: 'max by (cluster, instance) (last_over_time(hot[40s]))'},
     {alert: Recorded, expr: 'instance:hot > 0'}]}]";
@@ -34,8 +35,8 @@ async fn an_alert_ends_beside_a_silent_agent_only_if_a_running_one_answers_for_i
     let mut flags = rule_arguments(dir.path(), RULES, &inbox);
     flags.extend(["--no-farview.compaction", "--query.replica-label=prometheus_replica"].map(str::to_owned));
     let (all, url) = crate::receive::start_all(dir.path(), &Vec::from_iter(flags.iter().map(String::as_str))).await;
-    // The ruler reaches this time in 15 to 30 seconds.
-    let end = (now() - 150_000) / 15_000 * 15_000;
+    // The ruler reaches this time in 30 to 45 seconds.
+    let end = (now() - 135_000) / 15_000 * 15_000;
     let until = |last: i64| scrapes(end - 20 * 60_000, last).into_iter().map(|time| (time, 1.0));
     let afterwards = |value: f64| scrapes(end + 5_000, end + 9 * 60_000).into_iter().map(move |time| (time, value));
     let removed = || until(end).chain([(end + 5_000, f64::from_bits(STALE_NAN_BITS))]);
@@ -72,7 +73,10 @@ async fn an_alert_ends_beside_a_silent_agent_only_if_a_running_one_answers_for_i
     let pending =
         labels.filter(|labels| labels["alertname"] == "Pending").map(|labels| labels["instance"].as_str().unwrap());
     assert_eq!(BTreeSet::from_iter(pending), ["cut-off", "failing"].into());
-    arrival(&inbox, "Rare", 0, |alert| alert.is_firing() && alert.annotations.get("missing_data").is_some()).await;
+    // `Brief` ends before its series is overdue, and is reopened.
+    for name in ["Rare", "Brief"] {
+        arrival(&inbox, name, 0, |alert| alert.is_firing() && alert.annotations.get("missing_data").is_some()).await;
+    }
     push(&url, &[series("c", "up", "cut-off", afterwards(1.0)), series("c", "hot", "cut-off", afterwards(0.0))]).await;
     for name in ["Hot", "Recorded"] {
         end_of(name, "cut-off").await;

@@ -17,7 +17,7 @@ pub(super) async fn evaluate(
     samples: Vec<Sample>,
     affected: &mut AffectedResults,
 ) -> Result<Output, EvalError> {
-    if !unanswered::may_apply(state, scope) {
+    if !unanswered::may_apply(state, scope, t) {
         return with_templates(state, scope, t, samples, affected).await;
     }
     // The task must not be dropped between a change of the state and its notifications.

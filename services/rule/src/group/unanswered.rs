@@ -5,7 +5,8 @@
 //! such series only when an alert is about to end, and keeps only that alert.
 //!
 //! For example, each node has an agent, and `DiskFull` fires for the node `a`. That node is cut off at 12:00, and its series stop without stale
-//! markers. At 12:05 they leave the lookback. The alert goes on until they resume, or until answers no longer mention the agent.
+//! markers. At 12:05 they leave the lookback. The alert goes on until they resume, or until answers no longer mention the agent. A rate
+//! falls before anybody can know of the silence, so an alert that has just ended for that reason is reopened.
 //!
 //! The invariant: beside a silent agent, an alert ends only if each series that it has read has a newer sample, or was ended by a running
 //! agent for another reason than a failed scrape.
@@ -27,11 +28,19 @@ const OVERDUE_AFTER: i64 = 30_000;
 const LAST_SCRAPE_WITHIN: i64 = 3 * 60_000;
 /// Maximum time for which an alert is kept after its series have resumed, in ms. Rates need two samples, and recorded series an evaluation.
 const MAX_GRACE: i64 = 2 * 60_000;
+/// Maximum time from an overdue scrape until answers mention the silence of its agent, in ms.
+const NOTICED_WITHIN: i64 = 45_000;
 
-/// Returns whether [`keep`] has to check the next evaluation of a rule.
-pub(super) fn may_apply(state: &RuleState, scope: &Scope) -> bool {
+/// Returns the alerts that may have ended before a silence was known. `t` is the time of the evaluation, in ms.
+fn just_resolved<'a>(state: &'a RuleState, scope: &Scope, t: i64) -> impl Iterator<Item = &'a Alert> {
+    let resolved = state.resolved_since(t - scope.group().schedule.interval - NOTICED_WITHIN);
+    resolved.filter(move |alert| alert.unanswered.is_none() && alert.resolved_at < Some(t))
+}
+
+/// Returns whether [`keep`] has to check the evaluation of a rule for the time `t`.
+pub(super) fn may_apply(state: &RuleState, scope: &Scope, t: i64) -> bool {
     scope.group().strategy != Strategy::Warn
-        && state.state() != AlertState::Inactive
+        && state.alerts().chain(just_resolved(state, scope, t)).next().is_some()
         && (state.alerts().any(|alert| alert.unanswered.is_some())
             || !scope.shared.client.silent_agents.senders().is_empty())
 }
@@ -51,9 +60,13 @@ pub(super) async fn keep(
     let has_ended = |alert: &&mut Alert| {
         !active.contains(&alert.labels) && (alert.state == AlertState::Firing || is_of_target(alert))
     };
-    let mut ending = Vec::from_iter(before.alerts_mut().filter(has_ended));
+    let resolved = just_resolved(before, scope, t).filter(|alert| !active.contains(&alert.labels));
+    let mut resolved = Vec::from_iter(resolved.cloned());
+    let mut ending = Vec::from_iter(before.alerts_mut().filter(has_ended).chain(&mut resolved));
     let offset = scope.group().query_offset;
-    let first_end = |alert: &Alert| alert.unanswered.as_ref().map_or(t, |(_, times)| times.mint.min(t));
+    let first_end = |alert: &Alert| {
+        alert.unanswered.as_ref().map(|(_, times)| times.mint).or(alert.resolved_at).map_or(t, |end| end.min(t))
+    };
     for (sender, since) in scope.shared.client.silent_agents.senders() {
         // A series counts if the alert can have read it. Its last sample may be the one with which the alert began.
         let times =
@@ -76,7 +89,7 @@ pub(super) async fn keep(
             let is_input = |(results, stops): (&Pattern, &Vec<i64>)| {
                 results.matches(&alert.labels) && stops.iter().any(|time| times(alert).contains(*time))
             };
-            if found.as_ref().is_none_or(|found| found.iter().any(is_input)) {
+            if found.as_ref().map_or(alert.resolved_at.is_none(), |found| found.iter().any(is_input)) {
                 alert.unanswered = Some((Arc::clone(&sender.source), TimeRange::new(first_end(alert), t)));
             }
         }
@@ -86,7 +99,9 @@ pub(super) async fn keep(
         let grace = (times.maxt - times.mint).min(MAX_GRACE);
         (t <= times.maxt + grace).then(|| Pattern { labels: alert.labels.clone(), is_exact: true, source })
     };
-    ending.into_iter().filter_map(kept).collect()
+    let kept = ending.into_iter().filter_map(kept).collect();
+    resolved.into_iter().filter(|alert| alert.unanswered.is_some()).for_each(|alert| before.reopen(alert));
+    kept
 }
 
 /// An alerting rule, and the rules whose results it reads directly or through others.
@@ -163,7 +178,6 @@ impl Search<'_> {
         let up = narrowed(UP, &self.sender.labels);
         let overdue = seconds(self.times.maxt - OVERDUE_AFTER);
         let last_scrape = seconds(self.since + LAST_SCRAPE_WITHIN);
-        let margin = seconds(OVERDUE_AFTER);
         // Series with their own timestamps end without stale markers too. So they must have stopped with the agent or with their target.
         let stopped = format!("timestamp({series}) < {overdue}");
         let silent =
@@ -171,6 +185,6 @@ impl Search<'_> {
         let last_success =
             format!("max by (job, instance) (max_over_time(timestamp({up} == 1)[{lookback}ms:15s]) and {up} == 0)");
         let ended = format!("present_over_time({series}[{lookback}ms]) unless timestamp({series}) >= {overdue}");
-        format!("({silent}) + {margin} or ({ended}) * on (job, instance) group_left {last_success}")
+        format!("({silent}) or ({ended}) * on (job, instance) group_left {last_success}")
     }
 }

@@ -108,6 +108,14 @@ impl Alert {
         self.state != AlertState::Inactive
     }
 
+    /// Takes back its end. It is sent again at once.
+    pub(crate) fn reopen(&mut self) {
+        self.state = AlertState::Firing;
+        self.resolved_at = None;
+        self.keep_firing_since = None;
+        self.last_sent_at = None;
+    }
+
     /// The condition holds at `t`.
     pub(crate) fn holds(&mut self, rule: &Alerting, t: i64) {
         self.keep_firing_since = None;

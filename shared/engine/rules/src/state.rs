@@ -103,6 +103,17 @@ impl RuleState {
         self.alerts.values_mut().filter(|alert| alert.is_active())
     }
 
+    /// Returns the alerts that were resolved at or after a time in ms.
+    pub fn resolved_since(&self, time: i64) -> impl Iterator<Item = &Alert> {
+        self.alerts.values().filter(move |alert| alert.resolved_at >= Some(time))
+    }
+
+    /// Lets a resolved alert fire again with its earlier start, because it has ended for lack of data.
+    pub fn reopen(&mut self, mut alert: Alert) {
+        alert.reopen();
+        self.alerts.insert(alert.labels.clone(), alert);
+    }
+
     /// Returns an alert if it is firing, or was resolved at or after a time in ms. Resolved alerts are forgotten after a while.
     pub fn fired_since(&self, labels: &Labels, time: i64) -> Option<&Alert> {
         let alert = self.alerts.get(labels).filter(|alert| alert.fired_at.is_some());
