@@ -442,7 +442,7 @@ async fn kept_answers_follow_random_changes() {
         let during = world.requests().into_iter().map(|one| one.with("lookback_delta", &format!("{}s", 301 + round)));
         let pod = format!("a9{round}");
         let during: Vec<_> = during.take(2).collect();
-        let is_applied: _ = Cell::new(false);
+        let is_applied = Cell::new(false);
         let apply = async {
             world.apply(change, &pod).await;
             is_applied.set(true);

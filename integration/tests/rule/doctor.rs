@@ -14,7 +14,7 @@ async fn expect(rulers: &[&[&str]], are_endpoints: bool, checks: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
     let inbox = Inbox::start(None).await.unwrap();
     let dir: &Path = dir.path();
-    let of_query: _ = addresses();
+    let of_query = addresses();
     let mut running = Vec::new();
     let mut endpoints = vec!["--query.replica-label=replica".to_owned()];
     for (n, own) in rulers.iter().enumerate() {

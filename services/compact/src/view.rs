@@ -204,7 +204,7 @@ pub(crate) enum Vacancy {
 impl Selection {
     fn excluded(&self, fetched: &Fetched, replica_labels: &[String], now: i64) -> ExcludedBlocks {
         let mut blocks: Blocks = fetched.blocks.clone();
-        let mut taken: _ = ExcludedBlocks::new();
+        let mut taken = ExcludedBlocks::new();
         filter::by_time(&mut blocks, &mut taken, TimeRange::new(self.min_time.millis(now), self.max_time.millis(now)));
         // All replicas of a block have to be in the same shard.
         let adapted = |rule: &RelabelConfig| match rule.action() {

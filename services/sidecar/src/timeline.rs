@@ -114,8 +114,8 @@ impl Timeline {
     pub(crate) async fn run(self: Arc<Self>, interval: Duration, stop: CancellationToken) -> anyhow::Result<()> {
         let watch = async {
             let mut checked: Option<Instant> = None;
-            let mut backoff: _ = Duration::ZERO;
-            let mut late: _ = None;
+            let mut backoff = Duration::ZERO;
+            let mut late = None;
             loop {
                 let is_confirmed = self.with_folder(|folder| folder.is_confirmed()).await;
                 let pause = if is_confirmed { interval } else { backoff.min(interval) };

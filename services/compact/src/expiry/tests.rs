@@ -49,7 +49,7 @@ impl History {
             let planner = planner(&groups, &self.rules, now);
             let plans = groups.keys().flat_map(|key| [planner.compactions(key).plans, planner.downsamplings(key)]);
             let plans: Vec<Plan> = plans.flatten().collect();
-            let expired: _ = planner.expiry().expired;
+            let expired = planner.expiry().expired;
             if plans.is_empty() && expired.is_empty() {
                 return;
             }

@@ -77,7 +77,7 @@ impl Steps {
     /// Returns the runs of steps to evaluate. `cached` are in order. Runs are joined unless more than `distance` steps are between them.
     pub(super) fn runs(self, cached: impl Iterator<Item = Range<i64>>, distance: i64) -> Vec<Range<i64>> {
         let mut runs: Vec<Range<i64>> = Vec::new();
-        let mut next: _ = 0;
+        let mut next = 0;
         for cached in cached.chain(std::iter::once(self.count..self.count)) {
             if next < cached.start {
                 runs.push(next..cached.start);

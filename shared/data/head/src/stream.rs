@@ -65,7 +65,7 @@ impl Series {
         runs.sort_by_key(|run| run.range.mint);
         // Only runs that overlap are merged, so that the chunks of the others need not be encoded again.
         let mut groups: Vec<Vec<u8>> = Vec::new();
-        let mut end: _ = i64::MIN;
+        let mut end = i64::MIN;
         for run in runs {
             match groups.last_mut() {
                 Some(last) if run.range.mint <= end => last.extend_from_slice(&run.points),

@@ -21,7 +21,7 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
         },
     );
     let mut findings: Vec<_> = wrong.collect();
-    let mut taken: _ = BTreeMap::new();
+    let mut taken = BTreeMap::new();
     for service in installation.services {
         for (flag, port) in service.ports.iter().filter(|(_, port)| *port != 0) {
             findings.extend(taken.insert((&service.host, port), flag).map(|other| {
