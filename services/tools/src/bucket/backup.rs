@@ -230,7 +230,7 @@ impl Tool for Backup {
         state.open_windows = Some(journals.iter().flat_map(|copy| &copy.open_windows).copied().collect());
         state.lost_state = lost_state(&states, &previous, &before, &source).await?;
         state.lost_state.take_if(|time| *time < previous.time - self.keep.as_millis());
-        state.earlier_loss().iter().try_for_each(|text| writeln!(out, "{text}"))?;
+        problems.extend(state.earlier_loss());
         for (copy, folder) in journals.iter().zip([String::new(), format!("{}/", Buckets::OTHER_JOURNALS)]) {
             state.journal_ends.extend(copy.ends.iter().map(|key| format!("{folder}{key}")));
         }
@@ -293,27 +293,41 @@ fn gone(state: &State, backup: &Inventory, bucket: &Inventory) -> Vec<BlockId> {
     gone.map(|block| block.meta.ulid).collect()
 }
 
-/// Returns the next [`State::lost_state`]. Retention first marks blocks, and leaves the newer ones. A bucket that was lost has none of the
-/// blocks, or only those that a restore has written so far.
+/// Returns the blocks of a state that have vanished from the bucket, and that no deletion of series has emptied.
+fn vanished<'a>(state: &State, backup: &'a Inventory, bucket: &Inventory) -> Vec<&'a FetchedBlock> {
+    let tombstones = bucket.described().filter(|(entry, _)| entry.state == BlockState::Tombstone);
+    let tombstones: Holders<'_> = tombstones.map(|(_, block)| &*block.meta).collect();
+    let absent = gone(state, backup, bucket).into_iter().filter(|id| bucket.block(*id).is_none());
+    absent.filter_map(|id| backup.block(id)).filter(|block| !tombstones.have_all(&block.meta, |_| true)).collect()
+}
+
+/// Returns the next [`State::lost_state`]. Retention first marks blocks, takes the oldest ones, and leaves the newer ones. A bucket that was
+/// lost has none of the blocks, or only those that a restore has written so far.
 async fn lost_state(
     states: &States,
     previous: &State,
     backup: &Inventory,
     bucket: &Inventory,
 ) -> anyhow::Result<Option<i64>> {
-    let count_lost =
-        |state: &State| gone(state, backup, bucket).iter().filter(|id| bucket.block(**id).is_none()).count();
+    use farview_block::lineage::labels;
     if let Some(time) = previous.lost_state.filter(|time| states.times.contains(time))
-        && count_lost(&states.read(time).await?) > 0
+        && !vanished(&states.read(time).await?, backup, bucket).is_empty()
     {
         return Ok(Some(time));
     }
+    let lost = vanished(previous, backup, bucket);
     let saved = previous.blocks.difference(&previous.unrestored).filter(|id| backup.blocks.blocks.contains_key(id));
-    let unmarked = saved.clone().filter_map(|id| bucket.block(*id)).filter(|block| block.marked_at().is_none());
-    let first_written = unmarked.map(|block| block.objects.modified).min();
-    let count = count_lost(previous);
-    let is_lost = first_written.map_or(count == saved.count(), |time| time > previous.time);
-    Ok((count > 0 && is_lost).then_some(previous.time))
+    let remaining = saved.clone().filter_map(|id| bucket.block(*id)).filter(|block| block.marked_at().is_none());
+    let remaining = Vec::from_iter(remaining);
+    let first_written = remaining.iter().map(|block| block.objects.modified).min();
+    let is_bucket_lost = first_written.map_or(lost.len() == saved.count(), |time| time > previous.time);
+    let is_before = |older: &FetchedBlock, block: &FetchedBlock| {
+        older.meta.max_time <= block.meta.min_time
+            && older.meta.resolution() == block.meta.resolution()
+            && labels(&older.meta) == labels(&block.meta)
+    };
+    let is_lost = |block: &&FetchedBlock| is_bucket_lost || remaining.iter().any(|older| is_before(older, block));
+    Ok(lost.iter().any(is_lost).then_some(previous.time))
 }
 
 /// Returns the blocks that earlier runs have copied. This run may just have made others from lost segments.

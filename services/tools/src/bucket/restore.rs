@@ -97,7 +97,8 @@ impl Tool for Restore {
         if self.ids.is_empty() {
             plan.keep_expired(state.time, range, &target);
         }
-        plan.problems.extend(state.earlier_loss().filter(|_| self.state.is_none()));
+        let is_kept = state.lost_state.is_some_and(|time| states.times.contains(&time));
+        plan.problems.extend(state.earlier_loss().filter(|_| is_kept && self.state.is_none()));
         let added = plan.added().filter_map(|block| Some((saved.get(block.meta.ulid)?.kind, block))).collect();
         for (id, fault) in find_faults(&backup, added).await {
             if !self.ids.is_empty() {
@@ -127,6 +128,13 @@ impl Tool for Restore {
         for request in finished.iter().filter(|one| !one.is_cancelled && plan.may_undo(one)) {
             let id = request.id;
             writeln!(out, "the finished deletion {id} may be undone; if it was intended, delete those series again")?;
+            if let Some(time) = states.last_with(id, &state).await? {
+                writeln!(
+                    out,
+                    "a later state has more of the samples that {id} has deleted; restore it with --state={}",
+                    rfc3339(time)
+                )?;
+            }
         }
         for request in missing_deletions(&state, adds_samples, &finished, &target, bucket.now()) {
             let id = request.id;
@@ -163,6 +171,11 @@ impl Tool for Restore {
                 write!(out, "; to choose an earlier state, use --state")?;
             }
             writeln!(out)?;
+            if target.entries().next().is_none() {
+                let step =
+                    "remove thanos.shipper.json from the data folder of each Prometheus, and restart its sidecar";
+                writeln!(out, "sidecars do not repeat their uploads since this state by themselves; {step}")?;
+            }
         }
         problems.iter().try_for_each(|problem| writeln!(out, "{problem}"))?;
         Ok(problems.is_empty())

@@ -100,6 +100,8 @@ impl Tool for Verify {
         let backup = if self.backup.is_set() { Some(create(&self.backup)?) } else { None };
         let repairs = Repairs { bucket: &bucket, backup, at_once: self.deletes_immediately() };
         let mut inventory = Inventory::read(&bucket).await?;
+        // The states of a backup have different blocks with the same samples, for example from before and after a deletion.
+        let compares_blocks = States::list(&bucket).await?.times.is_empty();
         inventory.deletions.problems.iter().try_for_each(|problem| writeln!(out, "{problem}"))?;
         let mut found = inventory.deletions.problems.len();
         for id in
@@ -125,7 +127,9 @@ impl Tool for Verify {
                 BlockState::Damaged(damage) => (damage.clone(), None),
                 BlockState::Replaced { by } if damage.is_some() => (damage.unwrap_or_default(), Some(*by)),
                 BlockState::Replaced { by }
-                    if self.issues.contains(&Issue::Duplicated) && is_copy(entry, *by, &inventory) =>
+                    if compares_blocks
+                        && self.issues.contains(&Issue::Duplicated)
+                        && is_copy(entry, *by, &inventory) =>
                 {
                     (format!("compacted from the same blocks as {by}"), Some(*by))
                 }
@@ -138,7 +142,7 @@ impl Tool for Verify {
             writeln!(out, "{}: {fault}{done}", entry.id)?;
             found += 1;
         }
-        if self.issues.contains(&Issue::Overlapped) {
+        if compares_blocks && self.issues.contains(&Issue::Overlapped) {
             // The inputs of a compaction overlap its result. They have no marks in a backup.
             let is_input =
                 |entry: &Entry| matches!(entry.state, BlockState::Replaced { by } if !is_copy(entry, by, &inventory));

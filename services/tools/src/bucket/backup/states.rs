@@ -84,10 +84,11 @@ impl State {
 
     /// Describes [`Self::lost_state`].
     pub(in crate::bucket) fn earlier_loss(&self) -> Option<String> {
+        let key = key(self.lost_state?);
         let time = rfc3339(self.lost_state?);
         Some(format!(
-            "the bucket has lost blocks of the state of {time}, so the newest state lacks them; unless they have expired, run \
-             'farview tools bucket restore --state={time}'"
+            "the bucket has lost blocks of the state of {time}, so the newest state lacks them; run 'farview tools bucket restore \
+             --state={time}', or remove {key} from the backup if they have expired or were removed on purpose"
         ))
     }
 
@@ -199,6 +200,16 @@ impl States {
             }
         }
         Ok(found)
+    }
+
+    /// Returns the time of the last state after `state` in which a deletion was open.
+    pub(in crate::bucket) async fn last_with(&self, deletion: BlockId, state: &State) -> anyhow::Result<Option<i64>> {
+        for time in self.times.iter().rev().take_while(|time| **time > state.time) {
+            if self.read(*time).await?.deletions().any(|request| request.id == deletion) {
+                return Ok(Some(*time));
+            }
+        }
+        Ok(None)
     }
 
     /// Adds the newest state.

@@ -225,7 +225,8 @@ async fn restore_names_the_state_before_a_loss_that_later_backups_have_seen() {
     let id = Inventory::read(&bucket).await.unwrap().entries().next().unwrap().id;
     std::fs::remove_dir_all(live.path().join(id.to_string())).unwrap();
     for _ in 0..2 {
-        assert!(run::<Backup>(&live, &saved).await.1.contains("restore --state="));
+        let (is_done, said) = run::<Backup>(&live, &saved).await;
+        assert!(!is_done && said.contains("restore --state="), "{said}");
     }
     let (is_done, said) = run::<Restore>(&live, &saved).await;
     assert!(!is_done && said.contains("restore --state="), "{said}");
@@ -273,11 +274,7 @@ async fn an_earlier_state_has_the_samples_that_were_only_in_its_journal() {
     journal(&live, &[(3, &format!(r#""done":{{"cut":2,"samples":2,"sources":["{source}"]}}"#))], &[], "a").await;
     assert!(run::<Backup>(&live, &saved).await.0);
     // A block that arrives after the next state does not belong to the first one.
-    let other = tempfile::tempdir().unwrap();
-    let late = journal(&other, &[(1, r#""journal":{}"#)], &[], "a").await;
-    write_cut(&late).await;
-    let late_block = Inventory::read(&late).await.unwrap().entries().next().unwrap().id.to_string();
-    std::fs::rename(other.path().join(&late_block), live.path().join(&late_block)).unwrap();
+    write_block(&live, |_| ()).await;
     assert!(run::<Backup>(&live, &saved).await.0);
 
     assert!(restore_first_state(&empty, &saved).await);
@@ -301,18 +298,12 @@ async fn a_backup_saves_a_flushed_log_whose_block_is_lost_although_it_has_never_
 
 #[tokio::test]
 async fn a_backup_during_a_restore_does_not_hide_the_blocks_that_are_still_lost() {
-    let [live, saved, other] = [(); 3].map(|()| tempfile::tempdir().unwrap());
-    let bucket = journal(&live, &[(1, r#""journal":{}"#)], &[], "a").await;
-    write_cut(&bucket).await;
-    let (log, _) = saved_log(&other, &tempfile::tempdir().unwrap()).await;
-    write_cut(&log).await;
-    let second = Inventory::read(&log).await.unwrap().entries().next().unwrap().id.to_string();
-    std::fs::rename(other.path().join(&second), live.path().join(&second)).unwrap();
+    let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let first = write_block(&live, |_| ()).await;
+    let second = write_block(&live, |meta| meta.compaction.sources = vec![meta.ulid].into()).await;
     assert!(run::<Backup>(&live, &saved).await.0);
-    let first =
-        Inventory::read(&bucket).await.unwrap().entries().map(|one| one.id.to_string()).find(|id| *id != second);
-    std::fs::remove_dir_all(live.path().join(second)).unwrap();
-    let restored = std::fs::File::open(live.path().join(first.unwrap()).join("meta.json")).unwrap();
+    std::fs::remove_dir_all(second).unwrap();
+    let restored = std::fs::File::open(first.join("meta.json")).unwrap();
     restored.set_modified(std::time::SystemTime::now() + std::time::Duration::from_secs(1)).unwrap();
 
     run::<Backup>(&live, &saved).await;
@@ -363,4 +354,54 @@ async fn the_samples_of_a_state_survive_a_wrong_retention_that_hits_their_first_
     assert_eq!(Inventory::read(&bucket).await.unwrap().entries().count(), 0);
     assert!(restore_first_state(&live, &saved).await);
     assert_eq!(Inventory::read(&bucket).await.unwrap().get(id).unwrap().state, BlockState::Current);
+}
+
+/// Writes a block with [`two_samples`], and returns its folder. `change` edits its `meta.json`.
+async fn write_block(live: &tempfile::TempDir, change: impl Fn(&mut farview_block::BlockMeta)) -> std::path::PathBuf {
+    let scratch = tempfile::tempdir().unwrap();
+    let first_entry = [(1, r#""journal":{}"#)];
+    journal(live, &first_entry, &[], "a").await;
+    let bucket = journal(&scratch, &first_entry, &[], "a").await;
+    write_cut(&bucket).await;
+    let mut meta =
+        farview_block::BlockMeta::clone(&Inventory::read(&bucket).await.unwrap().described().next().unwrap().1.meta);
+    let folder = live.path().join(meta.ulid.to_string());
+    std::fs::rename(scratch.path().join(meta.ulid.to_string()), &folder).unwrap();
+    change(&mut meta);
+    std::fs::write(folder.join("meta.json"), meta.to_json()).unwrap();
+    folder
+}
+
+#[tokio::test]
+async fn a_backup_fails_if_a_block_vanishes_while_an_older_one_stays() {
+    for removed in [0, 1] {
+        let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let mut folders = Vec::new();
+        for day in 0..3 {
+            let on_day = |meta: &mut farview_block::BlockMeta| {
+                meta.min_time = day * 86_400_000;
+                meta.max_time = meta.min_time + 1;
+                meta.compaction.sources = vec![meta.ulid].into();
+            };
+            folders.push(write_block(&live, on_day).await);
+        }
+        assert!(run::<Backup>(&live, &saved).await.0);
+        std::fs::remove_dir_all(&folders[removed]).unwrap();
+        assert_eq!(run::<Backup>(&live, &saved).await.0, removed == 0);
+        assert!(restore_first_state(&live, &saved).await && folders[removed].exists());
+        assert!(run::<Backup>(&live, &saved).await.0);
+    }
+}
+
+#[tokio::test]
+async fn the_blocks_of_different_states_are_no_duplicates() {
+    let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let first = write_block(&live, |_| ()).await;
+    assert!(run::<Backup>(&live, &saved).await.0);
+    write_block(&live, |_| ()).await;
+    assert!(!run::<Verify>(&live, &saved).await.0);
+    std::fs::remove_dir_all(first).unwrap();
+    assert!(run::<Backup>(&live, &saved).await.0);
+    let (is_intact, said) = run::<Verify>(&saved, &live).await;
+    assert!(is_intact && said.contains("2 blocks checked"), "{said}");
 }

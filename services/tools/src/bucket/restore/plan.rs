@@ -234,7 +234,7 @@ impl<'a> Plan<'a> {
                 Some((_, block)) => {
                     self.problems.push(format!("{id}: damaged in the backup: {}", block.damage().unwrap_or_default()))
                 }
-                None => self.problems.push(format!("{id}: the backup has no such block, or cannot read its meta.json")),
+                None => self.problems.push(format!("{id}: the backup has no such block, or cannot read its meta.json; a restore without --id brings back the blocks from which it was made")),
             }
         }
         // A state also has the blocks of the one before it if the bucket had damage.
