@@ -12,6 +12,7 @@ const RULES: &str = "groups: [{name: a, query_offset: 3m, rules: [
     {alert: Hot, expr: 'last_over_time(hot[40s]) > 0'},
     {alert: Pending, expr: 'last_over_time(hot[40s]) > 0', for: 1h},
     {alert: Brief, expr: 'last_over_time(hot{instance=\"cut-off\"}[20s]) > 0'},
+    {alert: Healed, expr: 'healed > 0'},
     {alert: Rare, expr: 'rare > 0'},
     {record: 'instance:hot', expr: 'max by (cluster, instance) (last_over_time(hot[40s]))'},
     {alert: Recorded, expr: 'instance:hot > 0'}]}]";
@@ -52,6 +53,7 @@ async fn an_alert_ends_beside_a_silent_agent_only_if_a_running_one_answers_for_i
         series("b", "hot", "failing", until(end - 120_000)),
         series("c", "up", "cut-off", until(end)),
         series("c", "hot", "cut-off", until(end)),
+        series("c", "healed", "cut-off", until(end - 5_000).chain([(end, 0.0)])),
         // Its last sample is older than its alert, and leaves the lookback 30 seconds after the others have stopped.
         series("c", "rare", "cut-off", until(end - 270_000)),
     ];
@@ -77,6 +79,7 @@ async fn an_alert_ends_beside_a_silent_agent_only_if_a_running_one_answers_for_i
     for name in ["Rare", "Brief"] {
         arrival(&inbox, name, 0, |alert| alert.is_firing() && alert.annotations.get("missing_data").is_some()).await;
     }
+    assert!(inbox.named("Healed").iter().all(|alert| alert.annotations.get("missing_data").is_none()));
     push(&url, &[series("c", "up", "cut-off", afterwards(1.0)), series("c", "hot", "cut-off", afterwards(0.0))]).await;
     for name in ["Hot", "Recorded"] {
         end_of(name, "cut-off").await;

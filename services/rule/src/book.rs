@@ -91,6 +91,8 @@ pub(crate) struct Selector {
     pub(crate) text: String,
     /// Whether it selects a single metric.
     pub(crate) has_name: bool,
+    /// Whether it reads earlier samples than the last one, through a range or an offset.
+    pub(crate) reads_past: bool,
     /// Its metric, if this ruler records that.
     pub(crate) recorded: Option<String>,
 }
@@ -264,6 +266,7 @@ impl Book {
                 entry.selectors.push(Selector {
                     text: selector_text(&selector.matchers),
                     has_name: metric.is_some(),
+                    reads_past: reach > 0,
                     recorded: recorded.map(str::to_owned),
                 });
                 let names_alerts = |one: &Matcher| one.name() == "alertname" && !one.matches("");

@@ -58,6 +58,15 @@ impl<'a> Origins<'a> {
             if all.iter().any(|one| is_running(one) && !one.1.series.has_ended()) {
                 return false;
             }
+            // Or it has removed the target meanwhile.
+            let is_removed_by_twin = |(_, target): &(&Key, &Target<'_>)| {
+                target.series.has_ended()
+                    && target.last() >= stopped.mint
+                    && all.iter().any(|(_, twin)| twin.stream.external() != target.stream.external())
+            };
+            if all.iter().any(is_removed_by_twin) {
+                return false;
+            }
             // A steady sender that has stopped as a whole is judged by itself.
             let goes_on = || theirs.values().flatten().any(is_running);
             // Nobody expects the others. A batch job has ended at another time, or has a name that the silent sender uses itself.

@@ -321,6 +321,11 @@ fn an_agent_that_stops_with_another_cluster_is_not_missing_beside_its_replica() 
         add_series(&head, [replica, "east", "up", "kubelet"], minutes(0..=last), 1.0);
     }
     assert!(other_clusters(&deliveries(), &head, 40 * MINUTE).is_empty());
+
+    // The running agent removes the target, and goes on with another one.
+    add_series(&head, ["b", "east", "up", "kubelet"], [41 * MINUTE], f64::from_bits(STALE_NAN_BITS));
+    add_series(&head, ["b", "east", "up", "other"], minutes(0..=42), 1.0);
+    assert!(other_clusters(&deliveries(), &head, 42 * MINUTE).is_empty());
 }
 
 #[test]

@@ -60,7 +60,9 @@ pub(super) async fn keep(
     let has_ended = |alert: &&mut Alert| {
         !active.contains(&alert.labels) && (alert.state == AlertState::Firing || is_of_target(alert))
     };
-    let resolved = just_resolved(before, scope, t).filter(|alert| !active.contains(&alert.labels));
+    // Without a range, the last samples count for the whole lookback. Such an alert has ended for another reason.
+    let has_range = rules.0.iter().flat_map(|entry| &entry.selectors).any(|selector| selector.reads_past);
+    let resolved = just_resolved(before, scope, t).filter(|alert| has_range && !active.contains(&alert.labels));
     let mut resolved = Vec::from_iter(resolved.cloned());
     let mut ending = Vec::from_iter(before.alerts_mut().filter(has_ended).chain(&mut resolved));
     let offset = scope.group().query_offset;
