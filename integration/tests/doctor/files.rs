@@ -158,6 +158,21 @@ async fn manifests_with_rules_or_unknown_commands_are_not_simply_healthy() {
             "{containers: [{image: farview, args: [query]}, {image: copy, args: [query]}]}",
             "The check is incomplete",
         ),
+        (
+            "Pod",
+            "{initContainers: [{image: farview, command: [sh]}], containers: [{image: farview, args: [query]}]}",
+            "The check is incomplete",
+        ),
+        (
+            "Pod",
+            "{containers: [{image: farview, args: [query], livenessProbe: {exec: {command: [sh]}}}]}",
+            "The check is incomplete",
+        ),
+        (
+            "Pod",
+            "{containers: [{image: farview, args: [query]}, {image: farview, args: [tools, bucket, web, --nonsense]}]}",
+            "The check is incomplete",
+        ),
         ("Deployment", script, "The check is incomplete"),
     ] {
         let object = format!("{{apiVersion: v1, kind: {kind}, metadata: {{name: a}}, spec: {spec}}}");

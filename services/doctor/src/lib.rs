@@ -28,6 +28,9 @@ pub trait Services: Send + 'static {
         environment: &BTreeMap<String, String>,
     ) -> Option<Result<Effective, Error>>;
 
+    /// Returns whether the arguments after `tools` name a tool, and only flags that it has.
+    fn is_tool(arguments: &[String]) -> bool;
+
     /// Checks the configuration of a cache of a store.
     ///
     /// # Errors

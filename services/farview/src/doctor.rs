@@ -6,7 +6,7 @@ use farview_bootstrap::ToolCommand;
 use farview_config::{Effective, Error};
 use farview_doctor::Doctor;
 
-use crate::services::services;
+use crate::services::{bucket_tools, other_tools, services};
 
 #[derive(Debug)]
 struct Services;
@@ -21,6 +21,16 @@ impl farview_doctor::Services for Services {
             .into_iter()
             .find(|service| service.name == name)
             .map(|service| (service.flags)(arguments, environment))
+    }
+
+    fn is_tool(arguments: &[String]) -> bool {
+        let mut tools = bucket_tools().into_iter().chain(other_tools());
+        tools.any(|tool| {
+            let (_, schema) = (tool.command)();
+            let mut names = arguments.iter().filter_map(|word| word.strip_prefix("--")?.split('=').next());
+            let is_known = |name: &str| schema.flag(name).or_else(|| schema.flag(name.strip_prefix("no-")?)).is_some();
+            arguments.iter().any(|word| word == tool.name) && names.all(is_known)
+        })
     }
 
     fn store_cache(text: &str, origin: &str) -> anyhow::Result<()> {

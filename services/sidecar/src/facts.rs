@@ -59,9 +59,21 @@ struct Configuration {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Alerting {
+    #[serde(deserialize_with = "reported_rules")]
     alert_relabel_configs: Vec<RelabelConfig>,
     /// Each of them can have rules of its own.
     alertmanagers: Vec<Self>,
+}
+
+/// Reads the rules for relabelling that Prometheus reports. It prints the default of `replacement`, and leaves out an empty one.
+fn reported_rules<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<RelabelConfig>, D::Error> {
+    let parse = |mut rule: serde_json::Map<String, serde_json::Value>| {
+        if rule.get("action").is_none_or(|action| action == "replace") {
+            rule.entry("replacement").or_insert("".into());
+        }
+        serde_json::from_value(rule.into()).map_err(serde::de::Error::custom)
+    };
+    Vec::deserialize(from)?.into_iter().map(parse).collect()
 }
 
 #[derive(Deserialize)]
@@ -182,5 +194,19 @@ fn wrong_folder(folder: &Path, metrics: &OwnMetrics, started: Option<i64>) -> Op
             Some("it does not have the write-ahead log of Prometheus".to_owned())
         }
         Err(error) => Some(format!("it cannot be read: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reported_rule_without_a_replacement_removes_its_label() {
+        let text = "rule_files: [rules.yml]\nalerting:\n  alertmanagers: [{}]\n  alert_relabel_configs:\n  \
+            - {source_labels: [replica], separator: ;, regex: (.*), target_label: replica, action: replace}";
+        let configuration: Configuration = farview_config::yaml::from_str(text, "test").unwrap();
+        let external = Labels::from_pairs([("cluster", "east"), ("replica", "a")]);
+        assert_eq!(configuration.alert_labels(&external), Some(Labels::from_pairs([("cluster", "east")])));
     }
 }

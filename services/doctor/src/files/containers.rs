@@ -27,8 +27,9 @@ const OPERATED_FLAGS: [(&str, &str); 6] = [
     ("minTime", "min-time"),
     ("readyTimeout", "prometheus.ready_timeout"),
 ];
-/// The commands that start no service.
-const TOOLS: [&str; 3] = ["tools", "doctor", "promql"];
+/// The commands that start no service, apart from `tools`.
+const TOOLS: [&str; 2] = ["doctor", "promql"];
+const PROBES: [&str; 3] = ["startupProbe", "readinessProbe", "livenessProbe"];
 
 /// A container of Farview.
 pub(super) struct Container<'a> {
@@ -63,18 +64,26 @@ pub(super) fn check_others<S: Services>(manifests: &Manifests, has_containers: b
         let command = words.iter().find(|word| !word.starts_with('-')).map_or("", String::as_str);
         let is_service = S::flags(command, &[], &BTreeMap::new()).is_some();
         match is_ours(&program) {
+            true if PROBES.iter().any(|probe| runs_other_program(&container[probe])) => true,
+            true if command == "tools" => !S::is_tool(&words),
             true => !is_service && !TOOLS.contains(&command),
             // It may be a shell, or a copy of the image under another name.
             false => is_service || is_ours(&image(container).0),
         }
     };
-    let workloads = manifests.pods().into_iter().filter(|pod| pod.containers().any(is_unknown)).map(|pod| pod.workload);
+    let has_unknown = |pod: &Pod<'_>| pod.containers().chain(items(&pod.spec["initContainers"])).any(is_unknown);
+    let workloads = manifests.pods().into_iter().filter(has_unknown).map(|pod| pod.workload);
     let unrendered = UNRENDERED.iter().flat_map(|kind| manifests.of_kind(kind)).map(name);
     let mut unknown = BTreeSet::from_iter(unrendered.chain(workloads).map(|object| format!("the command of {object}")));
     if unknown.is_empty() && !has_containers && manifests.of_kind("PrometheusRule").next().is_none() {
         unknown.extend(manifests.first().map(|object| format!("{}, which no container of Farview uses", name(object))));
     }
     file.unknown.extend(unknown.iter().map(|subject| format!("{subject}: {}", super::UNKNOWN_FORMAT)));
+}
+
+/// Returns whether a probe runs a program that the image does not have, such as a shell.
+fn runs_other_program(probe: &Value) -> bool {
+    items(&probe["exec"]["command"]).first().is_some_and(|program| !is_ours(&text(program)))
 }
 
 fn is_ours(name: &str) -> bool {
