@@ -30,6 +30,15 @@ impl JsonMethod for ListsMethod {
         let Some(own) = self.0.reduce(&snapshot, &matchers_from_proto(&request.targets)?, TimeRange::ALL) else {
             return Ok(Default::default());
         };
+        if request.list == lists::SCRAPE_POOLS {
+            // Older servers lack this path. Their pools are known from their targets, and so are those of a tenant.
+            let asked = prometheus.get::<Value>("/api/v1/scrape_pools", &[], limits.timeout).await;
+            let pools = asked
+                .ok()
+                .filter(|_| own.matchers.is_empty())
+                .and_then(|(data, _)| data["scrapePools"].as_array().cloned());
+            return Ok((pools.unwrap_or_default(), Vec::new()));
+        }
         let mut params = vec![("metric", request.metric), ("limit", request.limit.to_string())];
         params
             .extend((!own.matchers.is_empty()).then(|| ("match_target", farview_prometheus::selector(&own.matchers))));

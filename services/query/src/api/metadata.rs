@@ -151,11 +151,15 @@ pub(super) async fn targets(State(api): State<Arc<Api>>, params: Params) -> Resu
     Ok(response::json(&data, &run.notes()))
 }
 
-/// `/scrape_pools`, as far as they have targets.
+/// `/scrape_pools`. Endpoints of Thanos only show those with active targets.
 pub(super) async fn scrape_pools(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
     let run = api.list_run(&params, api.settings.partial_lists.targets)?;
     let targets = api.collector.targets(&run, TargetState::Active).await?.active_targets;
-    let pools = std::collections::BTreeSet::from_iter(targets.iter().map(|target| &target.scrape_pool));
+    let list = lists::SCRAPE_POOLS.to_owned();
+    let request = ListRequest { metric: list.clone(), list, limit: MAX_ENTRIES, ..ListRequest::default() };
+    let listed = api.collector.list(&run, request).await?;
+    let of_targets = targets.iter().map(|target| target.scrape_pool.as_str());
+    let pools = std::collections::BTreeSet::from_iter(of_targets.chain(listed.iter().filter_map(Json::as_str)));
     Ok(response::json(&json!({ "scrapePools": pools }), &run.notes()))
 }
 

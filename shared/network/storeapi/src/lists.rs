@@ -9,6 +9,8 @@ pub const PATH: &str = "/farview.Lists/Get";
 
 /// The list of the URLs to which alerts are sent.
 pub const ALERTMANAGERS: &str = "alertmanagers";
+/// The list of the names of all scrape pools. Earlier versions answer with the metadata of [`ListRequest::metric`].
+pub const SCRAPE_POOLS: &str = "scrape_pools";
 /// The list of the metadata of each target.
 pub const TARGET_METADATA: &str = "targets/metadata";
 /// The results of recording rules that are provisional or wait for their destination. Each entry is a text with [series](crate::attached).
