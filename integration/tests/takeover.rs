@@ -550,15 +550,17 @@ async fn the_metadata_of_targets_and_the_alertmanagers_of_prometheus_are_listed(
     let targets = json!([{"targets": [target.addr()]}]);
     let config = json!({
     "global": {"external_labels": {"cluster": "east"}, "scrape_interval": "1s"},
-    "scrape_configs": [{"job_name": "tank", "static_configs": targets}],
+    "scrape_configs": [{"job_name": "tank", "static_configs": targets}, {"job_name": "idle"}],
     "alerting": {"alertmanagers": [{"static_configs": targets}]},
     });
     let prometheus = Prometheus::builder().config(&config.to_string()).start().await.unwrap();
     let sidecar = start(dir.path(), "sidecar", &[format!("--prometheus.url={}", prometheus.url())]).await;
     let query = start(dir.path(), "query", &[format!("--endpoint={}", sidecar.grpc)]).await;
-    for (path, text) in
-        [("targets/metadata", "The level."), ("alertmanagers", "/api/v2/alerts"), ("scrape_pools", "tank")]
-    {
+    for (path, text) in [
+        ("targets/metadata", "The level."),
+        ("alertmanagers", "/api/v2/alerts"),
+        ("scrape_pools", r#"["idle","tank"]"#),
+    ] {
         until(path, async || {
             query.get(&format!("/api/v1/{path}"), &[("match_target", "{job!='other'}")]).await.unwrap().json["data"]
                 .to_string()
@@ -583,8 +585,9 @@ async fn a_ruler_continues_the_alerts_on_its_volume_without_a_store_and_leaves_t
     thanos.kill().await.unwrap();
     let inbox = Inbox::start(None).await.unwrap();
     let rules = dir.path().join("rules");
-    std::fs::write(&rules, "groups: [{name: a, interval: 1s, rules: [{alert: Old, expr: vector(1), for: 1h}]}]")
-        .unwrap();
+    let text = "groups: [{name: a, interval: 1s, rules: [{alert: Old, expr: vector(1), for: 1h}]},
+        {name: b, interval: 1s, rules: [{record: 'kept:rule', expr: vector(1)}, {alert: Few, expr: 'count_over_time(kept:rule[1h]) < 9'}]}]";
+    std::fs::write(&rules, text).unwrap();
     let source = Prometheus::builder().start().await.unwrap();
     let flags = [
         format!("--data-dir={}", thanos.dir().join("data").display()),
@@ -597,6 +600,13 @@ async fn a_ruler_continues_the_alerts_on_its_volume_without_a_store_and_leaves_t
     let mut ruler = start(dir.path(), "rule", &flags).await;
     until("the alert is sent", async || !inbox.named("Old").is_empty()).await;
     assert_eq!(inbox.named("Old")[0].starts_at / 1_000, active_at + HOUR / 1_000);
+
+    // Like the query service of Thanos, Prometheus does not say that it lacks the results on the volume.
+    let waits = async || {
+        let rules = ruler.get("/api/v1/rules", &[]).await.unwrap();
+        rules.json.to_string().contains("may not be in the stores yet")
+    };
+    until("a rule waits for the results on the volume", waits).await;
 
     // Only the metrics on the volume are missing.
     let query = start(dir.path(), "query", &[format!("--endpoint={}", ruler.grpc)]).await;

@@ -294,10 +294,11 @@ impl Client {
 
     /// Evaluates a range query, and returns an answer for each step.
     pub(crate) async fn query_steps(&self, query: Query<'_>) -> Result<Vec<Answer>, Failure> {
-        let Answer { samples, missing, notes, has_used_attached, .. } = self.query(query).await?;
+        let Answer { samples, missing, notes, has_used_attached, is_from_farview, .. } = self.query(query).await?;
         let count = (query.end - query.start) / query.step + 1;
-        let mut steps: Vec<_> =
-            (0..count).map(|_| Answer { missing: missing.clone(), has_used_attached, ..Answer::default() }).collect();
+        let mut steps: Vec<_> = (0..count)
+            .map(|_| Answer { missing: missing.clone(), has_used_attached, is_from_farview, ..Answer::default() })
+            .collect();
         steps.first_mut().into_iter().for_each(|first| first.notes.clone_from(&notes));
         for sample in samples {
             let distance = sample.t.checked_sub(query.start).filter(|distance| distance % query.step == 0);

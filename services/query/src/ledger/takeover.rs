@@ -16,8 +16,6 @@ use std::time::{Duration, SystemTime};
 
 /// Maximum age of [`EndpointInfo::listed_until`] in a working store without `--max-time`, in ms.
 const MAX_LISTING_AGE: i64 = 40 * 60_000;
-/// Time after which a store of Thanos has found a block, in ms. By default, it lists the bucket every 15 minutes.
-const THANOS_SYNC: i64 = 16 * 60_000;
 /// The stores are asked for the last blocks of a member at this interval in ms, and for this time after its end.
 const LISTING_INTERVAL: i64 = 5_000;
 const FLUSH_TIME: Duration = Duration::from_mins(3);
@@ -38,7 +36,7 @@ pub(super) fn is_served(volume: &Inherited, bucket_id: u64, endpoints: &[&Endpoi
     let is_own = |set: &Labels| !set.is_empty() && volume.label_sets.iter().any(|own| own.includes(set));
     let is_similar =
         |set: &Labels| set.iter().any(|(name, value)| volume.label_sets.iter().any(|own| own.get(name) == Some(value)));
-    let is_recent = unix_millis(now) - since < THANOS_SYNC;
+    let is_recent = unix_millis(now) - since < Inherited::THANOS_SYNC;
     let mut of_farview = Vec::new();
     let mut is_in_other = false;
     for &endpoint in endpoints {
@@ -75,7 +73,7 @@ pub(super) fn lacks_store(own: &Labels, last: i64, stores: &[&EndpointInfo]) -> 
 
 /// Reports whether one of these absent stores may be the shard with some blocks of a volume, and was lost before it had announced them.
 fn may_be_in(stores: &[Record], volume: &Inherited, bucket_id: u64) -> bool {
-    let listed_at = volume.in_bucket_since().map_or(i64::MAX, |since| since.saturating_add(THANOS_SYNC));
+    let listed_at = volume.in_bucket_since().map_or(i64::MAX, |since| since.saturating_add(Inherited::THANOS_SYNC));
     stores.iter().any(|store| store.may_serve(bucket_id) && unix_millis(store.last_seen) < listed_at)
 }
 

@@ -30,6 +30,8 @@ pub(super) struct Inputs {
     replace_stored: bool,
     /// Whether the query reads any results.
     reads_results: bool,
+    /// Whether it reads results from the volume of Thanos that the stores may not serve yet. Only Farview's query service warns of that.
+    pub(super) reads_unlisted: bool,
 }
 
 /// The series to send along with a query, and the warning to add to its answer.
@@ -65,6 +67,11 @@ impl Inputs {
         let is_own = |input: &MissingInput| scope.shared.history.is_own(input);
         if !answer.missing.iter().any(is_own) {
             answer.missing.extend(prepared.unreached.clone());
+        }
+        if self.reads_unlisted && !answer.is_from_farview {
+            let text =
+                "the results from the volume of Thanos may not be in the stores yet, and the query service cannot tell";
+            answer.missing.push(MissingInput::of(RESULTS, text));
         }
         if self.has_unstored && !answer.has_used_attached {
             let text = "results that the rule reads are not stored, and the query service takes no attached series";
@@ -138,12 +145,12 @@ pub(super) fn of_present(scope: &Scope, reader: usize, t: i64) -> Inputs {
     examine(scope, reader, t, true, Some(t))
 }
 
-/// Returns the inputs of the rule `reader` for the past times from `first` to `last`. Their lacks are those of the last time.
+/// Returns the inputs of the rule `reader` for the past times from `first` to `last`. Their missing data are those of the last time.
 pub(super) fn of_past(scope: &Scope, reader: usize, first: i64, last: i64) -> Inputs {
     examine(scope, reader, last, false, Some(first))
 }
 
-/// Collects the lacks for the time `t`, and the samples for the times from `first` on.
+/// Collects the missing data for the time `t`, and the samples for the times from `first` on.
 fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option<i64>) -> Inputs {
     let entry = &scope.board.book.rules[reader];
     let reach = entry.reach;
@@ -155,13 +162,18 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
     let is_complete = is_output_behind && !entry.reads_unknown_rules;
     let mut found = Inputs { replace_unstored: is_complete, replace_stored: is_complete, ..Inputs::default() };
     found.reads_results = is_read;
-    let Inputs { missing_inputs, samples, has_unstored, replace_stored, .. } = &mut found;
+    let unlisted_until =
+        scope.shared.history.volume.as_ref().and_then(|volume| volume.unlisted_until(crate::clock::now()));
+    let Inputs { missing_inputs, samples, has_unstored, replace_stored, reads_unlisted, .. } = &mut found;
     for input in inputs(scope, reader, t, is_present) {
         let name = input.name;
         let kept = &input.status.kept;
         // The first evaluation time of the input that the query needs, and the first one that it may see.
         let needed_from = input.needed.saturating_sub(t - first.unwrap_or(t)).saturating_sub(reach);
         let seen_from = first.map(|_| needed_from.saturating_sub(LOOKBACK));
+        // A selector with an offset finds the last result within the lookback.
+        let earliest = needed_from.saturating_sub(if reach > 0 { LOOKBACK } else { 0 });
+        *reads_unlisted |= unlisted_until >= Some(earliest.saturating_sub(scope.group().query_offset));
         if is_output_behind {
             let count = samples.len();
             samples.extend(seen_from.into_iter().flat_map(|first| kept.written(first)).cloned());

@@ -224,7 +224,8 @@ impl RuleRun {
         let earlier = self.earlier(scope, t);
         let t = t - scope.group().query_offset;
         let prepared = inputs.prepare(scope).await?;
-        let is_plain = earlier.is_none() && prepared.attached.is_none() && prepared.unreached.is_none();
+        let is_plain =
+            earlier.is_none() && prepared.attached.is_none() && prepared.unreached.is_none() && !inputs.reads_unlisted;
         if let Some(plan) = self.plan.as_ref().filter(|_| is_plain) {
             match plan.evaluate(&shared.client, &shared.engine, t).await {
                 Ok(samples) => return Ok(Answer { samples, ..Answer::default() }),

@@ -28,6 +28,13 @@ impl Volume {
         self.state.borrow().clone()
     }
 
+    /// Returns the time of its last result, if the stores may not have listed its blocks yet. Times are in ms.
+    pub(crate) fn unlisted_until(&self, now: i64) -> Option<i64> {
+        let state = self.state.borrow();
+        let is_recent = state.in_bucket_since().is_none_or(|since| now.saturating_sub(since) < Inherited::THANOS_SYNC);
+        (is_recent && !state.times.is_empty()).then_some(state.times.maxt)
+    }
+
     /// Returns whether the write-ahead log is in a block too.
     fn is_recovered(&self) -> bool {
         self.state.has_changed().unwrap_or(true)

@@ -209,6 +209,8 @@ pub struct Inherited {
 impl Inherited {
     /// The beginning of the name under which the lost samples are missing. The name of the member follows.
     pub const PREFIX: &str = "volume-of-";
+    /// Time after which a store of Thanos has found a block, in ms. By default, it lists the bucket every 15 minutes.
+    pub const THANOS_SYNC: i64 = 16 * 60_000;
 
     /// Describes the samples that cannot be taken over, if there are any.
     pub fn problem(&self) -> Option<String> {
