@@ -85,3 +85,45 @@ async fn an_alert_ends_beside_a_silent_agent_only_if_a_running_one_answers_for_i
         end_of(name, "cut-off").await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_backlog_of_an_agent_without_a_replica_label_corrects_the_alerts() {
+    const RULES: &str = "groups: [{name: a, query_offset: 3m, rules: [
+        {alert: Hot, expr: 'last_over_time(hot[40s]) > 0'},
+        {alert: Pending, expr: 'hot > 0', for: 1h},
+        {alert: Stale, expr: 'hot > 0 and on () vector(time()) > END', for: 35s},
+        {alert: Unseen, expr: 'failed > 0'}]}]";
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    // The ruler reaches this time in 15 to 30 seconds.
+    let end = (now() - 150_000) / 15_000 * 15_000;
+    let mut flags = rule_arguments(dir.path(), &RULES.replace("END", &(end / 1_000).to_string()), &inbox);
+    flags.push("--no-farview.compaction".to_owned());
+    let (all, url) = crate::receive::start_all(dir.path(), &Vec::from_iter(flags.iter().map(String::as_str))).await;
+    let last = end + 9 * 60_000;
+    let steady = |last: i64| scrapes(end - 20 * 60_000, last).into_iter().map(|time| (time, 1.0));
+    let of_node = ["up", "hot"].map(|metric| series("", metric, "cut-off", steady(end)));
+    push(&url, &[&of_node[..], &[series("", "up", "healthy", steady(last))]].concat()).await;
+    let is_annotated = |alert: &Received| alert.is_firing() && alert.annotations.get("missing_data").is_some();
+    arrival(&inbox, "Hot", end + 3 * 60_000, Received::is_firing).await;
+    arrival(&inbox, "Hot", 0, is_annotated).await;
+    assert!(is_annotated(&arrival(&inbox, "Stale", 0, |_| true).await));
+    assert!(inbox.named("Hot").iter().all(Received::is_firing));
+
+    // One scrape of the silence was cool, and had another incident.
+    let backlog = |metric, values: [f64; 2]| {
+        let samples = scrapes(end + 5_000, last).into_iter().enumerate();
+        series("", metric, "cut-off", samples.map(|(at, time)| (time, values[usize::from(at > 0)])))
+    };
+    let pushed = now();
+    push(&url, &[backlog("up", [1.0, 1.0]), backlog("hot", [0.0, 1.0]), backlog("failed", [1.0, 0.0])]).await;
+    assert!(arrival(&inbox, "Unseen", 0, Received::is_firing).await.arrived >= pushed);
+    let has_restarted = async || {
+        let alerts = all.get("/rule/api/v1/alerts", &[]).await.unwrap().json;
+        let pending = alerts["data"]["alerts"].as_array().unwrap().iter();
+        let mut starts = pending.filter(|alert| alert["labels"]["alertname"] == "Pending");
+        let start: jiff::Timestamp = starts.next().unwrap()["activeAt"].as_str().unwrap().parse().unwrap();
+        start.as_millisecond() > end + 3 * 60_000
+    };
+    farview_testkit::until("the pending alert has begun again", has_restarted).await;
+}

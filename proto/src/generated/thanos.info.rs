@@ -239,6 +239,9 @@ pub struct FarviewSender {
     /// The last scrape of a silent replica, for which the others answer.
     #[prost(int64, optional, tag = "14")]
     pub unanswered_since: ::core::option::Option<i64>,
+    /// The last scrape of the agent that has fallen silent last.
+    #[prost(int64, optional, tag = "15")]
+    pub last_silence: ::core::option::Option<i64>,
 }
 /// A selector of a rule.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

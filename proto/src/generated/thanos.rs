@@ -341,7 +341,7 @@ pub struct FarviewNotice {
     /// The labels that all affected series have.
     #[prost(message, optional, tag = "10")]
     pub labels: ::core::option::Option<LabelSet>,
-    #[prost(oneof = "farview_notice::Cause", tags = "3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "farview_notice::Cause", tags = "3, 4, 5, 6, 7, 8, 9, 11")]
     pub cause: ::core::option::Option<farview_notice::Cause>,
 }
 /// Nested message and enum types in `FarviewNotice`.
@@ -368,6 +368,9 @@ pub mod farview_notice {
         /// A member of a journal cannot read or write its bucket. It has been so since this time in Unix ms, or 0 if that is unknown.
         #[prost(int64, tag = "9")]
         JournalBehind(i64),
+        /// Samples have arrived after rules had gone on without them, at this time in Unix ms.
+        #[prost(int64, tag = "11")]
+        LateBacklog(i64),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

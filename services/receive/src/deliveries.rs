@@ -5,8 +5,8 @@
 //! request have reached the present.
 //!
 //! Both are read from the series in memory, so it does not matter which member gets the requests. Each member announces what its own slots
-//! show, and the query services put that together. [`outage`] follows the other series of a sender that is late, and
-//! [`twins`] looks at a pair with one silent agent.
+//! show, and the query services put that together. [`outage`] follows the other series of a sender that is late.
+//! [`twins`] looks at a pair with one silent agent, and [`stopped`] at agents without a replica label.
 //!
 //! For example, the network of `west` fails at 12:00. Answers that can have its series say so from about 12:01 on, and rules keep its alerts.
 //! That ends when its backlog has arrived.
@@ -24,6 +24,7 @@ mod rhythm;
 mod rulers;
 mod scrapes;
 mod silences;
+mod stopped;
 mod targets;
 mod times;
 mod twins;
@@ -221,6 +222,7 @@ impl Deliveries {
                 for silence in twins::first_minutes_of_silences(&targets[key], newest) {
                     self.late.watch_silence(info, silence, now);
                 }
+                self.follow_stopped_targets(info, &targets[key], newest, now);
             }
             self.awaited_twins.lock().extend(twin.map(|twin| (info.name.clone(), twin)));
         }
@@ -251,6 +253,7 @@ impl Deliveries {
     ) -> Option<AwaitedTwin> {
         info.awaited_gaps = twins.awaited().iter().collect();
         info.unanswered_since = Some(twins.since);
+        info.last_silence = twins.silent.values().map(|times| times.maxt).max();
         let last_scrape = info.last_scrape.filter(|_| info.is_steady)?;
         if let Some(end) = twins.end_of_own_target(slots, last_scrape) {
             info.backlog_after = Some(end.min(info.backlog_after.unwrap_or(i64::MAX)));
@@ -263,6 +266,17 @@ impl Deliveries {
         }
         let (replica, times) = twins.silent.iter().max_by_key(|(_, times)| times.maxt)?;
         (info.backlog_after.is_some() && !info.is_backlog_new).then(|| AwaitedTwin::new(replica, times.maxt))
+    }
+
+    /// Announces the silent agents that have no replica label, and watches for their backlogs. `newest` is the last scrape, in ms.
+    fn follow_stopped_targets(&self, info: &mut SenderInfo, targets: &[Target<'_>], newest: i64, now: i64) {
+        let has_replica_label =
+            |target: &Target<'_>| self.replica_labels.iter().any(|name| target.stream.external().get(name).is_some());
+        let found = stopped::find(targets, newest, has_replica_label);
+        let ends = || found.iter().map(|one| one.target.last());
+        info.unanswered_since = ends().chain(info.unanswered_since).min();
+        info.last_silence = ends().chain(info.last_silence).max();
+        self.late.watch(info, stopped::first_missed_scrapes(&found, newest), targets, now);
     }
 
     /// Announces the backlog of a twin that has returned. Returns the twin while rules wait for it.

@@ -334,7 +334,10 @@ impl farview_bootstrap::App for App {
             MissingSources { shared: Arc::clone(&shared), board: manager.board(), members, missing_for, labels };
         process.tasks.spawn("missing data", async move |stop: CancellationToken| {
             let expiring = crate::manager::expiring::run(&facts.shared, facts.board.clone());
-            stop.run_until_cancelled(async { tokio::join!(facts.watch_results(), missing.run(), expiring) }).await;
+            let client = &facts.shared.client;
+            let backlogs = client.silent_agents.watch_backlogs(client);
+            let all = async { tokio::join!(facts.watch_results(), missing.run(), expiring, backlogs) };
+            stop.run_until_cancelled(all).await;
             Ok(())
         });
         let (requests, reloads) = mpsc::channel(1);

@@ -17,8 +17,8 @@ use farview_channels::{Channel, ServicePeers};
 use farview_facts::ruler::{METRICS_HEADER, READY_HEADER};
 use farview_host::hedge::hedged;
 use farview_httpclient::{describe, root_cause};
-use farview_model::Labels;
 use farview_model::number::push_time;
+use farview_model::{Labels, TimeRange};
 use farview_rules::Sample;
 use farview_siblings::{Kind, Need};
 use farview_storeapi::{Cause, Notice, SenderInfo, attached, notice};
@@ -106,6 +106,8 @@ pub(crate) struct Answer {
     pub(crate) missing: Vec<MissingInput>,
     /// The senders with a silent agent. The client moves them to [`Client::silent_agents`].
     pub(crate) silent_agents: Vec<MissingInput>,
+    /// The times from the last scrape before a late backlog until its arrival, in ms.
+    pub(crate) late_backlog: Option<TimeRange>,
     /// The other warnings and infos.
     pub(crate) notes: Vec<String>,
     pub(crate) is_from_farview: bool,
@@ -148,6 +150,10 @@ impl Answer {
             return self.missing.push(MissingInput::new(notice, replica_labels));
         }
         self.notes.push(text);
+        if let Cause::LateBacklog(arrived) = notice.cause {
+            let times = TimeRange::new(notice.times.mint, arrived);
+            self.late_backlog = Some(self.late_backlog.map_or(times, |known| known.union(times)));
+        }
         if matches!(&notice.cause, Cause::Missing(data) if data.component == SenderInfo::COMPONENT) {
             self.silent_agents.push(MissingInput::new(notice, replica_labels));
         }

@@ -236,8 +236,8 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, resolutions:
             analysis["fanout"] = response::fanout(&run.endpoint_stats());
             end.push_str(&format!(",\"analysis\":{analysis}"));
         }
-        if run.ruler_metrics.is_some() && !run.is_complete() {
-            let meanings = run.notices(true).into_iter().map(|notice| (notice.text.clone(), notice.encode_meaning()));
+        if let Some(notices) = run.ruler_metrics.map(|_| run.notices(true)).filter(|all| !all.is_empty()) {
+            let meanings = notices.into_iter().map(|notice| (notice.text.clone(), notice.encode_meaning()));
             end.push_str(&format!(",\"notices\":{}", json!(BTreeMap::from_iter(meanings))));
         }
         if completeness {

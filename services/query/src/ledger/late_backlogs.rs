@@ -115,16 +115,19 @@ impl Ledger {
             i64::MAX => TimeRange::new(times.mint, times.maxt.max(criteria.range.maxt)),
             reach => TimeRange::new(times.mint, times.maxt.saturating_add(reach)),
         };
-        let mut found: BTreeMap<&str, TimeRange> = BTreeMap::new();
+        let mut found: BTreeMap<&str, (TimeRange, i64)> = BTreeMap::new();
         for sender in self.late_backlogs.iter().filter(|info| info.labels.get(METRIC_NAME).is_none()) {
             let times = sender.late_backlogs.iter().map(extended).filter(|times| times.overlaps(criteria.range));
             if let Some(times) = times.reduce(TimeRange::union).filter(|_| self.may_depend_on(sender, criteria)) {
                 let tenant = sender.labels.only(|name| self.tenant_label.as_deref() == Some(name));
                 let name = if criteria.may_match(&tenant) { &sender.name } else { "of another tenant" };
-                found.entry(name).and_modify(|all| *all = all.union(times)).or_insert(times);
+                let (all, arrived) = found.entry(name).or_insert((times, i64::MIN));
+                *all = all.union(times);
+                *arrived = sender.late_backlogs.iter().map(|times| times.maxt).fold(*arrived, i64::max);
             }
         }
-        found.into_iter().take(MAX_NOTICES).map(|(name, times)| notice::late_backlog(name, times)).collect()
+        let describe = |(name, (times, arrived))| notice::late_backlog(name, times, arrived);
+        found.into_iter().take(MAX_NOTICES).map(describe).collect()
     }
 
     fn rule_names(&self) -> impl Iterator<Item = &str> {

@@ -53,6 +53,9 @@ pub(super) struct Sender {
     /// See [`SenderInfo::unanswered_since`].
     #[serde(skip)]
     unanswered_since: Option<i64>,
+    /// See [`SenderInfo::last_silence`].
+    #[serde(skip)]
+    last_silence: Option<i64>,
     /// The start of the current minute, and the shortest ages of its last scrape in the last three minutes. The current one is the last.
     #[serde(skip)]
     ages: Option<(i64, [i64; 3])>,
@@ -80,6 +83,7 @@ impl Sender {
         self.is_backlog_new = announced.iter().all(|info| info.is_backlog_new || info.backlog_after.is_none());
         self.awaited_gaps = announced.iter().flat_map(|info| &info.awaited_gaps).copied().collect();
         self.unanswered_since = announced.iter().filter_map(|info| info.unanswered_since).min();
+        self.last_silence = announced.iter().filter_map(|info| info.last_silence).max();
         let last_scrape = announced.iter().filter_map(|info| info.last_scrape).max();
         let last_end = announced.iter().filter_map(|info| info.last_end).max();
         let interval = announced.iter().map(|info| info.interval).filter(|interval| *interval > 0).min();
@@ -165,8 +169,13 @@ impl Sender {
     fn unanswered(&self, gone: Option<i64>, now: i64) -> Option<Outstanding> {
         // A gap after the time `gone` can stop rules again.
         let gaps = self.awaited_gaps.iter().map(|gap| gap.mint);
-        let arrived = self.unanswered_since.into_iter().chain(gaps).find(|time| Some(*time) > gone)?;
-        let problem = "one of its agents is silent, so scrapes that only this one has are missing".to_owned();
+        // Another agent may have fallen silent since that time.
+        let later = gone.filter(|gone| self.last_silence > Some(*gone)).map(|gone| gone + 1);
+        let arrived = self.unanswered_since.into_iter().chain(later).chain(gaps).find(|time| Some(*time) > gone)?;
+        let problem =
+            "one of its agents is silent, or has dropped targets without stale markers; scrapes that only this one \
+                       has are missing"
+                .to_owned();
         self.behind(gone, now).is_none().then_some(Outstanding { arrived, until: i64::MAX, problem })
     }
 
@@ -486,6 +495,22 @@ mod tests {
         assert!(is_late(&mut ledger, 100, 100));
         ledger.forget("west", at(100)).unwrap();
         assert_eq!([110, 115].map(|minute| is_late(&mut ledger, minute, 110)), [false, true]);
+    }
+
+    #[test]
+    fn a_silent_agent_that_was_declared_gone_hides_no_later_one() {
+        let mut ledger = ledger(0);
+        let silences = |minute, last: i64| SenderInfo {
+            unanswered_since: Some(90 * MINUTE),
+            last_silence: Some(last * MINUTE),
+            ..west(minute)
+        };
+        announce(&mut ledger, 100, vec![silences(100, 90)]);
+        ledger.forget("west", at(100)).unwrap();
+        for (minute, last, count) in [(110, 90, 0), (111, 105, 1)] {
+            announce(&mut ledger, minute, vec![silences(minute, last)]);
+            assert_eq!(ledger.late_senders(&EndpointCriteria::ALL, at(minute)).len(), count);
+        }
     }
 
     #[test]

@@ -226,7 +226,7 @@ impl LateBacklogs {
         }
         for (from, until) in found {
             if sender.late.iter().all(|(_, arrival)| *arrival < until) {
-                tracing::warn!("{}", notice::late_backlog(name, TimeRange::new(from, now)).text);
+                tracing::warn!("{}", notice::late_backlog(name, TimeRange::new(from, now), now).text);
             }
             sender.late.push((from, now));
             *is_stored = false;
@@ -291,7 +291,7 @@ impl LateBacklogs {
     pub(crate) fn problems(&self, now: i64) -> Vec<String> {
         let describe = |(name, sender): (&String, &Sender)| {
             let times = sender.times().last().filter(|times| now - times.maxt < REPORTED_FOR)?;
-            Some(notice::late_backlog(name, times).text)
+            Some(notice::late_backlog(name, times, times.maxt).text)
         };
         self.0.lock().senders.iter().filter_map(describe).take(3).collect()
     }

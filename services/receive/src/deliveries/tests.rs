@@ -945,3 +945,50 @@ fn the_times_that_a_slow_ruler_has_skipped_are_no_backlog() {
         assert_eq!(announced(&deliveries(), &head, 2 * MINUTE).is_some(), skipped.is_empty());
     }
 }
+
+/// Adds scrapes of an agent. An empty `replica` stands for one without a replica label.
+fn add_target(head: &Head, [replica, job, instance]: [&str; 3], times: impl Iterator<Item = i64>, value: f64) {
+    let labels = Labels::from_pairs([(METRIC_NAME, "up"), ("cluster", "west"), ("instance", instance), ("job", job)]);
+    add_labels(head, replica, &labels, times, value);
+}
+
+#[test]
+fn without_replica_labels_a_steady_target_that_just_stops_shows_a_silent_agent() {
+    let stale = f64::from_bits(STALE_NAN_BITS);
+    for (replica, first, next, is_silent) in [
+        ("", 0, None, true),
+        ("", 0, Some((["other", "new"], 31..=50, 1.0)), true),
+        ("", 0, Some((["node", "new"], 40..=50, 1.0)), true),
+        ("", 0, Some((["node", "new"], 31..=50, 1.0)), false),
+        ("", 0, Some((["renamed", "a"], 31..=50, 1.0)), false),
+        ("", 0, Some((["node", "a"], 31..=31, stale)), false),
+        ("", 20, None, false),
+        ("agent", 0, None, false),
+    ] {
+        let head = Head::new(0);
+        add_target(&head, [replica, "node", "a"], minutes(first..=30), 1.0);
+        add_target(&head, [replica, "node", "b"], minutes(0..=50), 1.0);
+        add_target(&head, [replica, "slow", "c"], minutes(0..=46).step_by(5), 1.0);
+        if let Some(([job, instance], times, value)) = next.clone() {
+            add_target(&head, [replica, job, instance], minutes(times), value);
+        }
+        let info = first_sender(&head, 50);
+        let expected = is_silent.then_some(30 * MINUTE);
+        assert_eq!((info.unanswered_since, info.last_silence), (expected, expected), "{replica} {first} {next:?}");
+        assert_eq!(info.backlog_after, None);
+    }
+}
+
+#[test]
+fn the_backlog_of_an_agent_without_a_replica_label_is_late() {
+    for (resumed, late) in [(31, vec![[30, 50]]), (50, vec![])] {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        add_target(&head, ["", "node", "a"], minutes(0..=30), 1.0);
+        add_target(&head, ["", "node", "b"], minutes(0..=50), 1.0);
+        announced(&deliveries, &head, 50 * MINUTE);
+        add_target(&head, ["", "node", "a"], minutes(resumed..=50), 1.0);
+        assert_eq!(announced(&deliveries, &head, 50 * MINUTE).unwrap().unanswered_since, None);
+        assert_eq!(late_minutes(&deliveries), late);
+    }
+}

@@ -6,6 +6,7 @@ use crate::client::missing_input::QUERY_SERVICE;
 use crate::client::{Failure, Query};
 use farview_rules::{AffectedResults, EvalError, Output, RuleState, Sample, Strategy};
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Applies the result of the rule `number` for the time `t` to `state`. If the query in a label lacks data, all results become `affected`.
@@ -26,7 +27,12 @@ pub(super) async fn evaluate(
     if output.is_ok() {
         let kept = Box::pin(unanswered::keep(state, &next, scope, number, t)).await;
         if !kept.is_empty() {
-            return Box::pin(with_templates(state, scope, t, samples, &mut kept.union(affected))).await;
+            let marked = state.alerts().filter(|alert| kept.affects(&alert.labels));
+            let mut marks = BTreeMap::from_iter(marked.map(|alert| (alert.labels.clone(), alert.unanswered.clone())));
+            let output = Box::pin(with_templates(state, scope, t, samples, &mut kept.union(affected))).await;
+            // An alert loses its mark when it is in the result, but that may rest on the last samples of the silent agent.
+            state.alerts_mut().for_each(|alert| alert.unanswered = marks.remove(&alert.labels).flatten());
+            return output;
         }
     }
     *state = next;

@@ -126,6 +126,8 @@ pub(crate) struct RuleRun {
     pub(super) visibility: Visibility,
     /// The time since which complete results wait for [earlier ones](super::order), in ms.
     pub(super) deferred_since: Option<i64>,
+    /// The time up to which it has got gaps for the [backlogs of silent agents](super::unanswered), in ms.
+    pub(super) backlogs_until: i64,
     is_slow: bool,
     /// The time since which each answer may have had a part of a write request, in ms.
     parts_since: Option<i64>,
@@ -167,6 +169,7 @@ impl RuleRun {
             marks: Vec::new(),
             visibility: Visibility::default(),
             deferred_since: None,
+            backlogs_until: now(),
             is_slow: false,
             parts_since: None,
         }
@@ -453,7 +456,7 @@ impl RuleRun {
             let firing: HashSet<_> = firing.map(|alert| shared.notifier.labels(&alert.labels)).collect();
             notifications.retain(|alert| !alert.resolved || !firing.contains(&shared.notifier.labels(&alert.labels)));
         }
-        if !self.gaps.is_empty() {
+        if !self.gaps.is_empty() || shared.client.silent_agents.first_expected().is_some() {
             self.sent.add(&notifications);
         }
         // Of the past, only changes are sent. The alerts that still fire are sent when the rule has reached the present.
@@ -592,11 +595,14 @@ impl RuleRun {
             scope.shared.output.push(self.state.abort(&scope.context(cursor)).samples, true);
         }
         let has_lost = self.add_lost_results(scope);
+        self.add_late_backlogs(scope);
         let expired = self.gaps.expire(schedule.next(t - self.memory(scope) - 1));
         self.outdated.take_if(|_| self.gaps.is_empty());
         let next = self.gaps.iter().map(|gap| gap.first).chain(self.cursor()).min().unwrap_or(0);
         self.earlier_results.take_if(|earlier| !earlier.reach(next - scope.group().query_offset, schedule.interval));
-        self.sent.forget_before(self.gaps.iter().next().map_or(i64::MAX, |gap| gap.first));
+        let expected =
+            scope.shared.client.silent_agents.first_expected().map(|time| time.max(t - scope.shared.catch_up));
+        self.sent.forget_before(self.gaps.iter().map(|gap| gap.first).chain(expected).min().unwrap_or(i64::MAX));
         for (first, last) in expired.iter().filter(|_| self.state.rule().alerting.is_none()) {
             scope.metrics.missed(*first, schedule.latest(*last), schedule.interval);
         }

@@ -8,13 +8,19 @@
 //! markers. At 12:05 they leave the lookback. The alert goes on until they resume, or until answers no longer mention the agent. A rate
 //! falls before anybody can know of the silence, so an alert that has just ended for that reason is reopened.
 //!
+//! The backlog of `a` may show that a pending alert had healed, or that another incident has come and gone. So when it arrives, alerting
+//! rules get a [gap](super::catch_up) for its times. Stored results cannot be replaced, so that is of no use to a rule that reads them.
+//!
 //! The invariant: beside a silent agent, an alert ends only if each series that it has read has a newer sample, or was ended by a running
 //! agent for another reason than a failed scrape.
 
 use super::inputs::LOOKBACK;
+use super::rule::RuleRun;
 use super::scope::Scope;
 use crate::book::{RuleEntry, reachable, selector_text};
 use crate::client::{Query, seconds};
+use crate::clock::now;
+use crate::status::gaps::Gap;
 use farview_model::rules::AlertState;
 use farview_model::{Labels, Matcher, TimeRange};
 use farview_rules::{AffectedResults, Alert, Pattern, RuleState, Strategy};
@@ -45,7 +51,8 @@ pub(super) fn may_apply(state: &RuleState, scope: &Scope, t: i64) -> bool {
             || !scope.shared.client.silent_agents.senders().is_empty())
 }
 
-/// Returns the alerts that the evaluation of the rule `number` for the time `t` must not end, and marks them in the state `before`.
+/// Returns the alerts that the evaluation of the rule `number` for the time `t` must not end, or that begin to fire on series which have
+/// stopped. Marks them in the state `before`.
 pub(super) async fn keep(
     before: &mut RuleState,
     after: &RuleState,
@@ -57,14 +64,17 @@ pub(super) async fn keep(
     let active = HashSet::<&Labels>::from_iter(after.alerts().map(|alert| &alert.labels));
     // A pending alert on a total would fire with the next short incident of any other target.
     let is_of_target = |alert: &Alert| rules.keeps("instance") && alert.labels.get("instance").is_some();
-    let has_ended = |alert: &&mut Alert| {
-        !active.contains(&alert.labels) && (alert.state == AlertState::Firing || is_of_target(alert))
+    let firing = after.alerts().filter(|alert| alert.state == AlertState::Firing);
+    let firing = HashSet::<&Labels>::from_iter(firing.map(|alert| &alert.labels));
+    let is_doubtful = |alert: &&mut Alert| match active.contains(&alert.labels) {
+        true => firing.contains(&alert.labels) && (alert.state == AlertState::Pending || alert.unanswered.is_some()),
+        false => alert.state == AlertState::Firing || is_of_target(alert),
     };
     // Without a range, the last samples count for the whole lookback. Such an alert has ended for another reason.
     let has_range = rules.0.iter().flat_map(|entry| &entry.selectors).any(|selector| selector.reads_past);
     let resolved = just_resolved(before, scope, t).filter(|alert| has_range && !active.contains(&alert.labels));
     let mut resolved = Vec::from_iter(resolved.cloned());
-    let mut ending = Vec::from_iter(before.alerts_mut().filter(has_ended).chain(&mut resolved));
+    let mut doubtful = Vec::from_iter(before.alerts_mut().filter(is_doubtful).chain(&mut resolved));
     let offset = scope.group().query_offset;
     let first_end = |alert: &Alert| {
         alert.unanswered.as_ref().map(|(_, times)| times.mint).or(alert.resolved_at).map_or(t, |end| end.min(t))
@@ -75,7 +85,7 @@ pub(super) async fn keep(
             |alert: &Alert| TimeRange::new((alert.active_at - offset).max(since) - LOOKBACK, first_end(alert) - offset);
         let of_sender = rules.results_of(&sender.labels, &sender);
         let alerts = Vec::from_iter(
-            ending.iter_mut().filter(|alert| of_sender.matches(&alert.labels) && !times(alert).is_empty()),
+            doubtful.iter_mut().filter(|alert| of_sender.matches(&alert.labels) && !times(alert).is_empty()),
         );
         let Some(from) = alerts.iter().map(|alert| times(alert).mint).min() else { continue };
         let is_common = |name: &str| alerts.iter().all(|alert| alert.labels.get(name) == alerts[0].labels.get(name));
@@ -98,12 +108,30 @@ pub(super) async fn keep(
     }
     let kept = |alert: &mut Alert| {
         let (source, times) = alert.unanswered.clone()?;
-        let grace = (times.maxt - times.mint).min(MAX_GRACE);
+        let grace = if active.contains(&alert.labels) { 0 } else { (times.maxt - times.mint).min(MAX_GRACE) };
         (t <= times.maxt + grace).then(|| Pattern { labels: alert.labels.clone(), is_exact: true, source })
     };
-    let kept = ending.into_iter().filter_map(kept).collect();
+    let kept = doubtful.into_iter().filter_map(kept).collect();
     resolved.into_iter().filter(|alert| alert.unanswered.is_some()).for_each(|alert| before.reopen(alert));
     kept
+}
+
+impl RuleRun {
+    /// Adds a gap for each backlog of a silent agent that has arrived since the last call.
+    pub(super) fn add_late_backlogs(&mut self, scope: &Scope) {
+        let arrival = TimeRange::new(self.backlogs_until + 1, now());
+        self.backlogs_until = arrival.maxt;
+        let entry = self.entry(scope);
+        let group = scope.group();
+        let reads_scrapes = entry.selectors.iter().all(|selector| selector.recorded.is_none());
+        let applies = entry.rule.alerting.is_some() && reads_scrapes && group.strategy != Strategy::Warn;
+        let Some(cursor) = self.cursor().filter(|_| applies) else { return };
+        for (sender, since) in scope.shared.client.silent_agents.backlogs(arrival) {
+            let results = Pattern { labels: sender.labels.only(|name| entry.kept.keeps(name)), ..sender };
+            let first = group.schedule.next(since + group.query_offset);
+            self.add_gap(scope, Gap::new(first, cursor, AffectedResults::from_iter([results])));
+        }
+    }
 }
 
 /// An alerting rule, and the rules whose results it reads directly or through others.

@@ -74,6 +74,8 @@ pub enum Cause {
     Refused,
     /// A member of a journal cannot read or write its bucket. It has been so since this time, in Unix ms.
     JournalBehind(Option<i64>),
+    /// Samples have arrived after rules had gone on without them, at this time in Unix ms.
+    LateBacklog(i64),
     /// Anything else.
     Other,
 }
@@ -142,6 +144,7 @@ impl Notice {
             Some(WireCause::NothingMatched(_)) => Cause::NothingMatched,
             Some(WireCause::Refused(_)) => Cause::Refused,
             Some(WireCause::JournalBehind(since)) => Cause::JournalBehind(Some(since).filter(|since| *since != 0)),
+            Some(WireCause::LateBacklog(arrived)) => Cause::LateBacklog(arrived),
             None => Cause::Other,
         };
         self.labels = meaning.labels.as_ref().map(labels_from_proto).unwrap_or_default();
@@ -158,6 +161,7 @@ impl Notice {
             Cause::NothingMatched => Some(WireCause::NothingMatched(true)),
             Cause::Refused => Some(WireCause::Refused(true)),
             Cause::JournalBehind(since) => Some(WireCause::JournalBehind(since.unwrap_or(0))),
+            Cause::LateBacklog(arrived) => Some(WireCause::LateBacklog(*arrived)),
             Cause::Other => None,
         };
         let labels = (!self.labels.is_empty()).then(|| labels_to_proto(&self.labels));
@@ -186,6 +190,9 @@ pub fn missing(data: &MissingData, is_known: bool, now: i64) -> String {
         (false, true) => "is new and has not answered yet".to_owned(),
         (false, false) if component == "store" => "is still starting, so its data may be missing".to_owned(),
         (false, false) => "has not answered yet, so its data may be missing".to_owned(),
+        (true, true) if component == SenderInfo::COMPONENT => {
+            format!("with {labels} is missing for {seconds}s, only its other agents or replicas answer")
+        }
         (true, true) => format!("with {labels} is missing for {seconds}s, its replica answers for it"),
         (true, false) => format!("with {labels} is missing for {seconds}s, its data are not in this answer"),
     };
@@ -286,14 +293,15 @@ pub fn parts_of_writes() -> Notice {
 }
 
 /// Returns the notice about samples that have come too late for rules. It is a hint, because they are stored and nothing is left to wait for.
-pub fn late_backlog(sender: &str, times: TimeRange) -> Notice {
+/// `times` are those of the results that may lack them, and `arrived` is in Unix ms.
+pub fn late_backlog(sender: &str, times: TimeRange, arrived: i64) -> Notice {
     let [from, until] = [times.mint, times.maxt].map(rfc3339);
     let event = match SenderInfo::address_in(sender) {
         Some(address) => format!("the endpoint {address} has returned with samples after it was declared gone"),
         None => format!("the sender {sender} has delivered a backlog after its newer samples"),
     };
     let text = format!("{event}; recorded series and alerts between {from} and {until} {LATE_BACKLOG}");
-    Notice { times, ..Notice::info(text) }
+    Notice { times, cause: Cause::LateBacklog(arrived), ..Notice::info(text) }
 }
 
 /// Returns the text of a hint about members of a journal that differ in a label. `flag` names the journal.

@@ -31,6 +31,8 @@ pub struct SenderInfo {
     pub awaited_gaps: Vec<TimeRange>,
     /// The last scrape of a silent replica, for which the others answer. Rules wait only for the [`Self::awaited_gaps`].
     pub unanswered_since: Option<i64>,
+    /// The last scrape of the agent that has fallen silent last. Earlier versions do not announce it.
+    pub last_silence: Option<i64>,
     /// The times of the results of rules that may lack its samples, because these came too late.
     pub late_backlogs: Vec<TimeRange>,
     /// In an entry of [`Self::of_result`]: the time for which the metric depends on earlier results, in ms, if that is known.
@@ -88,6 +90,7 @@ impl SenderInfo {
             late_backlogs: ranges_from_proto(&sender.late_backlogs),
             reach: sender.reach,
             unanswered_since: sender.unanswered_since,
+            last_silence: sender.last_silence,
         }
     }
 
@@ -107,6 +110,7 @@ impl SenderInfo {
             late_backlogs: ranges_to_proto(&self.late_backlogs),
             reach: self.reach,
             unanswered_since: self.unanswered_since,
+            last_silence: self.last_silence,
         }
     }
 }
