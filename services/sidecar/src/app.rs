@@ -78,7 +78,7 @@ fn upload(config: &Config, process: &Process, heartbeat: &Heartbeat) -> anyhow::
     let bucket = bucket.purpose(Purpose::Upload);
     let flush = flags.flush_on_shutdown.then(|| flags.tsdb_path.clone());
     Ok(Some(Upload {
-        shipper: Shipper::new(bucket, shipper, metrics),
+        shipper: Shipper::new(bucket, shipper, metrics).repeating_lost_uploads(),
         flush,
         prometheus: heartbeat.prometheus.clone(),
         state: Arc::clone(&heartbeat.state),

@@ -5,7 +5,8 @@
 //! blocks. It is only a cache: the bucket is listed once if there are blocks that the state file does not list.
 //!
 //! For example, a sidecar is killed during an upload. The block has no `meta.json` in the bucket, so nobody reads it, and the next pass uploads
-//! it again.
+//! it again. If the bucket is restored from last night's backup, it lacks the newest block of the state file. The pass then uploads the blocks
+//! of today again.
 //!
 //! The invariant: a pass records a block as uploaded only when the bucket has all its samples.
 
@@ -149,6 +150,8 @@ pub struct Shipper {
     is_initialised: bool,
     /// Whether all blocks that an earlier process may have uploaded have been looked up in the bucket.
     is_reconciled: bool,
+    /// See [`Self::repeating_lost_uploads`].
+    repeats_lost: bool,
     /// The blocks that the last pass had to upload.
     waiting: Vec<BlockMeta>,
     /// Blocks in the data folder that are not uploaded.
@@ -197,6 +200,7 @@ pub fn record_as_uploaded(path: &Path, id: BlockId) -> std::io::Result<()> {
 }
 
 /// A block in the data folder.
+#[derive(Clone)]
 struct Local {
     folder: PathBuf,
     meta: BlockMeta,
@@ -212,6 +216,7 @@ impl Shipper {
             uploaded: BTreeSet::new(),
             is_initialised: false,
             is_reconciled: false,
+            repeats_lost: false,
             waiting: Vec::new(),
             skipped: BTreeMap::new(),
             lost: Vec::new(),
@@ -232,19 +237,11 @@ impl Shipper {
         }
     }
 
-    /// Before the first pass, makes it ignore the state file if the bucket lacks the newest block in there. That file may be about another
-    /// bucket.
-    ///
-    /// # Errors
-    /// [`BlockError`] if the bucket cannot be read.
-    pub async fn check_state(&mut self) -> Result<(), BlockError> {
-        let Some(newest) = self.read_state().pop_last().filter(|_| !self.is_initialised) else { return Ok(()) };
-        let listing = crate::listing::list_some(&self.bucket, &[newest].into()).await?;
-        if listing.blocks.get(&newest).is_none_or(|objects| objects.meta.is_none()) {
-            stage::clear(&self.config);
-            self.is_initialised = true;
-        }
-        Ok(())
+    /// Lets it upload blocks again that the bucket has lost, or that its state file lists for another bucket. It looks for these in the
+    /// first pass, and in each pass with a new block.
+    #[must_use]
+    pub fn repeating_lost_uploads(self) -> Self {
+        Self { repeats_lost: true, ..self }
     }
 
     /// Returns the blocks that are not going to be uploaded, although the bucket lacks their samples.
@@ -307,9 +304,12 @@ impl Shipper {
         let here: BTreeSet<BlockId> = local.iter().map(|block| block.meta.ulid).collect();
         self.note_lost(&local);
         self.skipped.retain(|id, _| here.contains(id));
-        let wanted = self.wanted(local);
-        self.waiting = wanted.iter().map(|block| block.meta.clone()).collect();
+        let mut wanted = self.wanted(local.clone());
         shipped.backlog = wanted.len();
+        if self.repeats_lost && !(self.is_reconciled && wanted.is_empty()) && self.forget_lost_uploads(&local).await? {
+            wanted = self.wanted(local);
+            shipped.backlog = wanted.len();
+        }
         let mut first_error = corrupted;
         let found = self.look_up(&wanted).await?;
         let mut holdings = Holdings::new(&found, &self.config);
@@ -372,7 +372,31 @@ impl Shipper {
             self.skipped.retain(|_, block| block.reason == LeftOutReason::History);
         }
         local.retain(|block| !self.skipped.contains_key(&block.meta.ulid));
+        self.waiting = local.iter().map(|block| block.meta.clone()).collect();
         local
+    }
+
+    /// Forgets the uploads after the newest one whose samples the bucket has. Returns whether there are any. Older blocks may have expired, or
+    /// an operator may have removed them.
+    async fn forget_lost_uploads(&mut self, local: &[Local]) -> Result<bool, BlockError> {
+        let uploaded = Vec::from_iter(local.iter().filter(|block| self.uploaded.contains(&block.meta.ulid)).cloned());
+        let Some(newest) = uploaded.last().map(|block| block.meta.ulid) else { return Ok(false) };
+        let listing = crate::listing::list_some(&self.bucket, &[newest].into()).await?;
+        if listing.blocks.get(&newest).is_some_and(|objects| objects.meta.is_some()) {
+            return Ok(false);
+        }
+        // A compactor may have put it into another block.
+        self.is_reconciled = false;
+        let holdings = Holdings::new(&self.look_up(&uploaded).await?, &self.config);
+        let lost = Vec::from_iter(uploaded.iter().rev().take_while(|block| !holdings.has(&block.meta)));
+        for Local { meta, .. } in &lost {
+            tracing::warn!(block = %meta.ulid, "the bucket lacks a block that was uploaded, uploading it again");
+            let parents = meta.compaction.parents.iter().map(|parent| &parent.ulid);
+            for id in meta.compaction.sources.iter().chain(parents).chain([&meta.ulid]) {
+                self.uploaded.remove(id);
+            }
+        }
+        Ok(!lost.is_empty())
     }
 
     /// Records the waiting blocks that Prometheus has deleted without merging them into one of the `local` blocks.

@@ -427,3 +427,31 @@ async fn blocks_that_are_deleted_while_no_shipper_runs_are_named() {
         assert_eq!(named, Vec::from_iter(is_lost.then_some(gap)));
     }
 }
+
+#[tokio::test]
+async fn the_newest_blocks_are_uploaded_again_if_the_bucket_has_lost_them() {
+    let setup = setup().await;
+    let ids = Vec::from_iter(setup.local().iter().map(|meta| meta.ulid));
+    let remove = |id: &BlockId| std::fs::remove_dir_all(setup.folder.path().join(format!("blocks/{id}"))).unwrap();
+    let start = || setup.shipper(|_| {}).repeating_lost_uploads();
+    let (newest, older) = ids.split_last().unwrap();
+    let hidden = setup.data.join("hidden");
+    std::fs::rename(setup.data.join(newest.to_string()), &hidden).unwrap();
+    let mut running = start();
+    assert_eq!(running.pass(&labels()).await.unwrap().uploaded, older);
+
+    // A running shipper notices the loss when it has a new block.
+    older.iter().for_each(remove);
+    let requests = setup.server.requests();
+    assert!(running.pass(&labels()).await.unwrap().uploaded.is_empty());
+    assert_eq!(setup.server.requests(), requests);
+    std::fs::rename(hidden, setup.data.join(newest.to_string())).unwrap();
+    assert_eq!(running.pass(&labels()).await.unwrap().uploaded, ids);
+
+    // The oldest block has expired.
+    remove(&ids[0]);
+    assert!(start().pass(&labels()).await.unwrap().uploaded.is_empty());
+    ids[2..].iter().for_each(remove);
+    assert_eq!(start().pass(&labels()).await.unwrap().uploaded, ids[2..]);
+    assert_eq!(setup.check_visible_blocks(), ids.len() - 1);
+}

@@ -109,7 +109,9 @@ pub(crate) fn take_over(
             reencode: false,
             source: Source(source.to_owned()),
         };
-        (Shipper::new(bucket.clone(), config, ShipperMetrics::default()), labels)
+        let shipper = Shipper::new(bucket.clone(), config, ShipperMetrics::default());
+        // The state file of Thanos may be about another bucket.
+        (if is_first_start { shipper.repeating_lost_uploads() } else { shipper }, labels)
     };
     let mut left = Vec::from_iter(found.iter().cloned().map(shipper));
     let ready = process.readiness.latch("uploading the blocks that Thanos has left");
@@ -146,13 +148,7 @@ pub(crate) fn take_over(
         while !left.is_empty() {
             round += 1;
             for (mut shipper, labels) in std::mem::take(&mut left) {
-                let pass = async {
-                    if is_first_start {
-                        shipper.check_state().await?;
-                    }
-                    shipper.pass(&labels).await
-                };
-                let result = pass.await;
+                let result = shipper.pass(&labels).await;
                 if !result.as_ref().is_ok_and(|shipped| shipped.uploaded.is_empty()) {
                     uploaded = bucket.now();
                 }

@@ -45,9 +45,14 @@ impl Holdings {
         self.blocks.push(meta);
     }
 
+    /// Returns whether the bucket has all samples of a block.
+    pub(super) fn has(&self, meta: &BlockMeta) -> bool {
+        is_covered(meta, &self.known)
+    }
+
     /// Decides about a block of a server with the external labels `labels`.
     pub(super) fn choose(&self, meta: &BlockMeta, labels: &Labels, upload_compacted: bool) -> Choice {
-        if is_covered(meta, &self.known) {
+        if self.has(meta) {
             return Choice::Present;
         }
         let sources: BTreeSet<&BlockId> = meta.compaction.sources.iter().collect();
