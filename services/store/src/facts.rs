@@ -5,19 +5,13 @@ use crate::status::Status;
 use arc_swap::ArcSwap;
 use farview_block::filter::Excluded;
 use farview_block::{DOWNSAMPLING_STEPS, FetchedBlock, is_tombstone};
-use farview_facts::bucket::{
-    COMPACTORS, Inventory, NotDownsampled, Overlap, PROCESSED_WITHIN, REPORT_INTERVAL, Stream, TOLERANCE,
-};
-use farview_facts::{Labels, Range, Reporter, Service};
-use farview_objstore::{Bucket, BucketError, Purpose, Rights};
+use farview_facts::bucket::{Inventory, NotDownsampled, Overlap, PROCESSED_WITHIN, Stream, TOLERANCE};
+use farview_facts::{Labels, Range, Reporter};
+use farview_objstore::{Bucket, Purpose, Rights};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const HOUR: i64 = 3_600_000;
-/// Maximum size of the report of a compactor, in bytes.
-const MAX_REPORT_BYTES: u64 = 1 << 20;
-/// Maximum number of compactors whose reports are read.
-const MAX_COMPACTORS: usize = 128;
 
 /// Adds the facts of a store to its reports.
 pub(crate) fn report_to(reporter: &Reporter, bucket: &Bucket, status: Arc<ArcSwap<Status>>, limits: Limits) {
@@ -35,7 +29,7 @@ pub(crate) fn report_to(reporter: &Reporter, bucket: &Bucket, status: Arc<ArcSwa
             let now = bucket.now();
             let streams = tokio::task::spawn_blocking(move || streams(&status, served, now)).await.unwrap_or_default();
             inquiry.own(|own| own.inventory = Some(Inventory { streams, compactors: Vec::new() }));
-            match compactors(&bucket).await {
+            match farview_block::compactors::reports(&bucket).await {
                 Ok(mut compactors) => {
                     let ids = compactors.iter().map(|compactor| compactor.id.clone()).collect();
                     inquiry.own(|own| own.inventory.get_or_insert_default().compactors = ids);
@@ -46,25 +40,6 @@ pub(crate) fn report_to(reporter: &Reporter, bucket: &Bucket, status: Arc<ArcSwa
             }
         }
     });
-}
-
-/// Reads the reports of the compactors that are running.
-async fn compactors(bucket: &Bucket) -> Result<Vec<Service>, BucketError> {
-    let mut objects = bucket.list(COMPACTORS).await?;
-    objects.retain(|object| bucket.now() - object.modified < 3 * REPORT_INTERVAL);
-    let mut compactors = Vec::new();
-    for object in objects.iter().take(MAX_COMPACTORS) {
-        let bytes = match bucket.get(&object.key, MAX_REPORT_BYTES).await {
-            Err(error) if error.is_not_found() => continue,
-            bytes => bytes?,
-        };
-        compactors.extend(serde_json::from_slice(&bytes).ok().map(|compactor: Service| {
-            // Both know their difference to the clock of the bucket.
-            let behind = compactor.buckets.first().map_or(0, |theirs| theirs.clock_ahead);
-            Service { clock_ahead: bucket.facts().clock_ahead.saturating_sub(behind), ..compactor }
-        }));
-    }
-    Ok(compactors)
 }
 
 fn range(block: &FetchedBlock) -> Range {

@@ -97,8 +97,8 @@ impl Tool for Restore {
         if self.ids.is_empty() {
             plan.keep_expired(state.time, range, &target);
         }
-        let is_kept = state.lost_state.is_some_and(|time| states.times.contains(&time));
-        plan.problems.extend(state.earlier_loss().filter(|_| is_kept && self.state.is_none()));
+        let lost = state.lost_states.iter().filter(|time| states.times.contains(time) && self.state.is_none());
+        plan.problems.extend(lost.copied().map(super::backup::states::describe_loss));
         let added = plan.added().filter_map(|block| Some((saved.get(block.meta.ulid)?.kind, block))).collect();
         for (id, fault) in find_faults(&backup, added).await {
             if !self.ids.is_empty() {
@@ -171,11 +171,6 @@ impl Tool for Restore {
                 write!(out, "; to choose an earlier state, use --state")?;
             }
             writeln!(out)?;
-            if target.entries().next().is_none() {
-                let step =
-                    "remove thanos.shipper.json from the data folder of each Prometheus, and restart its sidecar";
-                writeln!(out, "sidecars do not repeat their uploads since this state by themselves; {step}")?;
-            }
         }
         problems.iter().try_for_each(|problem| writeln!(out, "{problem}"))?;
         Ok(problems.is_empty())

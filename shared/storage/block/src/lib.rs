@@ -12,6 +12,7 @@
 mod backfiller;
 pub mod change;
 pub mod checksums;
+pub mod compactors;
 mod content;
 pub mod deletions;
 mod download;

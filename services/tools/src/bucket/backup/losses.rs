@@ -2,13 +2,19 @@
 //!
 //! For example, the state of Monday has the blocks of ten days, and on Tuesday the fifth one is gone. A retention would have taken the first.
 //!
-//! The invariant: a block that vanishes without a mark is reported, unless it is among the oldest of its labels.
+//! The invariant: a block that vanishes without a mark is reported, unless it is among the oldest of its labels and a retention explains it.
 
 use super::needed;
 use super::states::{State, States};
 use farview_block::lineage::{labels, sources};
 use farview_block::{BlockId, BlockKind, BlockState, FetchedBlock, Holders, Inventory};
+use farview_config::PromDuration;
+use farview_facts::Service;
+use farview_objstore::Bucket;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The default of `--delete-delay`, in ms. It is assumed if no compactor of Farview runs.
+const DEFAULT_DELETE_DELAY: i64 = 48 * 3_600_000;
 
 /// Returns the blocks that are marked for deletion, and have the only copy of samples that were in a journal at the time of a state. The
 /// backup is about to drop its segments of these samples.
@@ -47,20 +53,37 @@ fn vanished<'a>(state: &State, backup: &'a Inventory, bucket: &Inventory) -> Vec
     absent.filter_map(|id| backup.block(id)).filter(|block| !tombstones.have_all(&block.meta, |_| true)).collect()
 }
 
-/// Returns the next [`State::lost_state`]. Retention first marks blocks, takes the oldest ones, and leaves the newer ones. A bucket that was
-/// lost has none of the blocks, or only those that a restore has written so far.
-pub(super) async fn lost_state(
+/// Returns whether a retention can have marked and deleted a block within the time `since_last_run`. Times are in ms.
+fn may_have_expired(block: &FetchedBlock, compactors: &[Service], since_last_run: i64, now: i64) -> bool {
+    let flag = match block.meta.resolution() {
+        0 => "retention.resolution-raw",
+        ..3_600_000 => "retention.resolution-5m",
+        _ => "retention.resolution-1h",
+    };
+    let mut periods = compactors.iter().filter_map(|one| one.flag(flag).parse().ok().map(PromDuration::as_millis));
+    match compactors.is_empty() {
+        true => since_last_run > DEFAULT_DELETE_DELAY,
+        false => periods.any(|period| period > 0 && now - block.meta.max_time > period),
+    }
+}
+
+/// Returns the next [`State::lost_states`]. A bucket that was lost has none of the blocks, or only those that a restore has written so far.
+pub(super) async fn lost_states(
     states: &States,
     previous: &State,
     backup: &Inventory,
-    bucket: &Inventory,
-) -> anyhow::Result<Option<i64>> {
-    if let Some(time) = previous.lost_state.filter(|time| states.times.contains(time))
-        && !vanished(&states.read(time).await?, backup, bucket).is_empty()
-    {
-        return Ok(Some(time));
+    (live, bucket): (&Bucket, &Inventory),
+) -> anyhow::Result<BTreeSet<i64>> {
+    let mut times = BTreeSet::new();
+    for time in previous.lost_states.iter().filter(|time| states.times.contains(time)) {
+        if !vanished(&states.read(*time).await?, backup, bucket).is_empty() {
+            times.insert(*time);
+        }
     }
     let lost = vanished(previous, backup, bucket);
+    if lost.is_empty() {
+        return Ok(times);
+    }
     let saved = previous.blocks.difference(&previous.unrestored).filter(|id| backup.blocks.blocks.contains_key(id));
     let remaining = saved.clone().filter_map(|id| bucket.block(*id)).filter(|block| block.marked_at().is_none());
     let remaining = Vec::from_iter(remaining);
@@ -71,6 +94,12 @@ pub(super) async fn lost_state(
             && older.meta.resolution() == block.meta.resolution()
             && labels(&older.meta) == labels(&block.meta)
     };
-    let is_lost = |block: &&FetchedBlock| is_bucket_lost || remaining.iter().any(|older| is_before(older, block));
-    Ok(lost.iter().any(is_lost).then_some(previous.time))
+    let compactors = farview_block::compactors::reports(live).await?;
+    let now = live.now();
+    let is_lost = |block: &&FetchedBlock| {
+        !may_have_expired(block, &compactors, now - previous.time, now)
+            || remaining.iter().any(|older| is_before(older, block))
+    };
+    times.extend((is_bucket_lost || lost.iter().any(is_lost)).then_some(previous.time));
+    Ok(times)
 }

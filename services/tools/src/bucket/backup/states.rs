@@ -38,9 +38,12 @@ pub(in crate::bucket) struct State {
     /// The blocks that were marked for deletion, and have samples from the [`Self::open_windows`] of the previous state.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(in crate::bucket) for_earlier_states: BTreeSet<BlockId>,
-    /// The time of a recent state that the bucket has lost, and has not got back completely.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(in crate::bucket) lost_state: Option<i64>,
+    /// The times of the recent states of which the bucket has lost blocks, and has not got them back.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(in crate::bucket) lost_states: BTreeSet<i64>,
+    /// The only one of these that earlier versions record.
+    #[serde(default, skip_serializing)]
+    lost_state: Option<i64>,
     /// Those of the blocks that the bucket lacks, because they were made from [lost segments](super::journals::lost).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(in crate::bucket) unrestored: BTreeSet<BlockId>,
@@ -56,6 +59,16 @@ fn key(time: i64) -> String {
     format!("{FOLDER}/{time}.json")
 }
 
+/// Describes one of the [`State::lost_states`].
+pub(in crate::bucket) fn describe_loss(time: i64) -> String {
+    let key = key(time);
+    let time = rfc3339(time);
+    format!(
+        "the bucket has lost blocks of the state of {time}, so the newest state lacks them; run 'farview tools bucket restore \
+         --state={time}', or remove {key} from the backup if they have expired or were removed on purpose"
+    )
+}
+
 impl State {
     pub(in crate::bucket) fn new(time: i64, blocks: BTreeSet<BlockId>, deletions: &[Request]) -> Self {
         let deletions =
@@ -69,6 +82,7 @@ impl State {
             own_journals: BTreeSet::new(),
             open_windows: None,
             for_earlier_states: BTreeSet::new(),
+            lost_states: BTreeSet::new(),
             lost_state: None,
             unrestored: BTreeSet::new(),
         }
@@ -80,16 +94,6 @@ impl State {
         let listed = backup.described().filter(|(entry, _)| entry.state != BlockState::Tombstone);
         let time = listed.map(|(_, block)| block.objects.modified).max().unwrap_or_default();
         Self::new(time, needed.map(|entry| entry.id).collect(), &backup.deletions.requests)
-    }
-
-    /// Describes [`Self::lost_state`].
-    pub(in crate::bucket) fn earlier_loss(&self) -> Option<String> {
-        let key = key(self.lost_state?);
-        let time = rfc3339(self.lost_state?);
-        Some(format!(
-            "the bucket has lost blocks of the state of {time}, so the newest state lacks them; run 'farview tools bucket restore \
-             --state={time}', or remove {key} from the backup if they have expired or were removed on purpose"
-        ))
     }
 
     /// Returns the blocks that the backup keeps together with this state.
@@ -123,9 +127,11 @@ impl States {
         let key = key(time);
         let state: Option<State> = serde_json::from_slice(&self.backup.get(&key, MAX_BYTES).await?).ok();
         let state = state.filter(|state| state.version == 1);
-        state.with_context(|| {
+        let mut state = state.with_context(|| {
             format!("{key} in the backup is damaged or of a later version; remove it, or update Farview")
-        })
+        })?;
+        state.lost_states.extend(state.lost_state.take());
+        Ok(state)
     }
 
     /// Returns the newest state, or an empty one.

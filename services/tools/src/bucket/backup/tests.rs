@@ -372,25 +372,65 @@ async fn write_block(live: &tempfile::TempDir, change: impl Fn(&mut farview_bloc
     folder
 }
 
+/// Writes a block for each of the first three days of 1970, and returns their folders. A backup has copied them.
+async fn saved_days(live: &tempfile::TempDir, saved: &tempfile::TempDir) -> Vec<std::path::PathBuf> {
+    let mut folders = Vec::new();
+    for day in 0..3 {
+        let on_day = |meta: &mut farview_block::BlockMeta| {
+            meta.min_time = day * 86_400_000;
+            meta.max_time = meta.min_time + 1;
+            meta.compaction.sources = vec![meta.ulid].into();
+        };
+        folders.push(write_block(live, on_day).await);
+    }
+    assert!(run::<Backup>(live, saved).await.0);
+    folders
+}
+
 #[tokio::test]
-async fn a_backup_fails_if_a_block_vanishes_while_an_older_one_stays() {
-    for removed in [0, 1] {
+async fn a_backup_fails_if_a_block_vanishes_that_no_retention_explains() {
+    for (removed, retention, has_expired) in [
+        (0, Some("1y"), true),
+        (1, Some("1y"), false),
+        (0, Some("200y"), false),
+        (0, Some("0s"), false),
+        (0, None, false),
+    ] {
         let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let mut folders = Vec::new();
-        for day in 0..3 {
-            let on_day = |meta: &mut farview_block::BlockMeta| {
-                meta.min_time = day * 86_400_000;
-                meta.max_time = meta.min_time + 1;
-                meta.compaction.sources = vec![meta.ulid].into();
-            };
-            folders.push(write_block(&live, on_day).await);
+        let folders = saved_days(&live, &saved).await;
+        if let Some(retention) = retention {
+            let report = serde_json::json!({"flags": {"retention.resolution-raw": retention}});
+            let key = format!("{}/a.json", farview_facts::bucket::COMPACTORS);
+            journal(&live, &[], &[], "").await.put(&key, report.to_string().into()).await.unwrap();
         }
-        assert!(run::<Backup>(&live, &saved).await.0);
         std::fs::remove_dir_all(&folders[removed]).unwrap();
-        assert_eq!(run::<Backup>(&live, &saved).await.0, removed == 0);
+        assert_eq!(run::<Backup>(&live, &saved).await.0, has_expired, "{removed} {retention:?}");
         assert!(restore_first_state(&live, &saved).await && folders[removed].exists());
         assert!(run::<Backup>(&live, &saved).await.0);
     }
+}
+
+#[tokio::test]
+async fn a_second_loss_is_reported_after_the_first_one_is_restored() {
+    let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let folders = saved_days(&live, &saved).await;
+    std::fs::remove_dir_all(&folders[1]).unwrap();
+    let newer = write_block(&live, |meta| meta.compaction.sources = vec![meta.ulid].into()).await;
+    assert!(!run::<Backup>(&live, &saved).await.0);
+    std::fs::remove_dir_all(newer).unwrap();
+    assert_eq!(run::<Backup>(&live, &saved).await.1.matches("restore --state=").count(), 2);
+    assert!(restore_first_state(&live, &saved).await);
+    let (is_done, said) = run::<Backup>(&live, &saved).await;
+    assert!(!is_done && said.matches("restore --state=").count() == 1, "{said}");
+}
+
+#[tokio::test]
+async fn the_loss_in_a_state_of_an_earlier_version_is_read() {
+    let saved = tempfile::tempdir().unwrap();
+    let backup = journal(&saved, &[], &[], "").await;
+    let state = r#"{"version":1,"time":9,"blocks":[],"deletions":[],"lost_state":5}"#;
+    backup.put("farview/backups/9.json", state.into()).await.unwrap();
+    assert_eq!(States::list(&backup).await.unwrap().newest().await.unwrap().lost_states, [5].into());
 }
 
 #[tokio::test]
