@@ -1,4 +1,4 @@
-//! Serves the Alertmanagers of Prometheus and the metadata of its targets.
+//! Serves the Alertmanagers of Prometheus, its scrape pools, and the metadata of its targets.
 
 use crate::store::PrometheusStore;
 use farview_bootstrap::JsonMethod;
@@ -31,13 +31,12 @@ impl JsonMethod for ListsMethod {
             return Ok(Default::default());
         };
         if request.list == lists::SCRAPE_POOLS {
-            // Older servers lack this path. Their pools are known from their targets, and so are those of a tenant.
-            let asked = prometheus.get::<Value>("/api/v1/scrape_pools", &[], limits.timeout).await;
-            let pools = asked
-                .ok()
-                .filter(|_| own.matchers.is_empty())
-                .and_then(|(data, _)| data["scrapePools"].as_array().cloned());
-            return Ok((pools.unwrap_or_default(), Vec::new()));
+            // A tenant with a part of the targets may only know the pools of these.
+            if !own.matchers.is_empty() {
+                return Ok(Default::default());
+            }
+            let (data, warnings) = prometheus.get::<Value>("/api/v1/scrape_pools", &[], limits.timeout).await?;
+            return Ok((data["scrapePools"].as_array().cloned().unwrap_or_default(), warnings));
         }
         let mut params = vec![("metric", request.metric), ("limit", request.limit.to_string())];
         params

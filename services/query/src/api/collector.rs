@@ -155,9 +155,8 @@ impl Collector {
         let request = &request;
         let call = |endpoint: &Endpoint, client: Client| {
             let is_sidecar = endpoint.info.as_ref().is_some_and(|info| info.role() == farview_storeapi::Role::Sidecar);
-            let is_of_thanos = endpoint.info.as_ref().is_some_and(|info| info.version.is_empty());
             async move {
-                if is_of_results && is_sidecar || request.list == lists::SCRAPE_POOLS && is_of_thanos {
+                if is_of_results && is_sidecar {
                     return Ok(Default::default());
                 }
                 Ok(farview_bootstrap::call_json(client.channel, lists::PATH, request.clone()).await?)

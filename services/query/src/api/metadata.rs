@@ -151,7 +151,7 @@ pub(super) async fn targets(State(api): State<Arc<Api>>, params: Params) -> Resu
     Ok(response::json(&data, &run.notes()))
 }
 
-/// `/scrape_pools`. Endpoints of Thanos only show those with active targets.
+/// `/scrape_pools`. Endpoints of Thanos lack the list, so their pools are taken from their active targets.
 pub(super) async fn scrape_pools(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
     let run = api.list_run(&params, api.settings.partial_lists.targets)?;
     let targets = api.collector.targets(&run, TargetState::Active).await?.active_targets;
