@@ -247,3 +247,19 @@ fn a_query_service_with_tenants_needs_the_tenant_label_of_its_receivers() {
         );
     }
 }
+
+#[test]
+fn a_folder_at_another_path_is_the_same_bucket_only_if_it_has_recent_blocks() {
+    use farview_facts::bucket::{Bucket, Inventory, Stream};
+    let in_folder = |component, name: &str| Service {
+        buckets: vec![Bucket { name: name.to_owned(), ..Bucket::default() }],
+        ..service(component)
+    };
+    for (age, is_unserved) in [(3 * HOUR, false), (10 * DAY, true)] {
+        let times = vec![farview_facts::Range(0, NOW - age)];
+        let streams = vec![Stream { stored: times.clone(), selected: times, ..Stream::default() }];
+        let inventory = Some(Inventory { streams, ..Inventory::default() });
+        let services = vec![in_folder("sidecar", "/new"), Service { inventory, ..in_folder("store", "/old") }];
+        assert_eq!(is_found("blocks-unserved", services), is_unserved);
+    }
+}

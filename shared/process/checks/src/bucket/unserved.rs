@@ -3,8 +3,8 @@
 use crate::Severity::{Critical, Warning};
 use crate::finding::{labels, range};
 use crate::installation::without;
-use crate::{Check, Finding, Installation};
-use farview_facts::bucket::TOLERANCE;
+use crate::{Check, DAY, Finding, Installation};
+use farview_facts::bucket::{Stream, TOLERANCE};
 use farview_facts::{Labels, Range, Service};
 use std::collections::BTreeMap;
 
@@ -96,11 +96,15 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
             .buckets
             .first()
             .filter(|bucket| bucket.failure.is_none() && !has_store(&bucket.name, &bucket.prefix))?;
-        // A folder may be mounted at different paths.
+        // A folder may be mounted at different paths. The store then has the recent blocks of this service.
         let external = service.prometheus.iter().flatten().map(|prometheus| &prometheus.labels).next();
         let mut in_folders =
             installation.streams().filter(|(store, _)| store.buckets.iter().any(|one| one.name.contains('/')));
-        if bucket.name.contains('/') && in_folders.any(|(_, stream)| external.is_none_or(|own| stream.labels == *own)) {
+        let is_own = |stream: &Stream| {
+            external.is_none_or(|own| stream.labels == *own)
+                && stream.stored.last().is_some_and(|times| installation.now - times.1 < DAY)
+        };
+        if bucket.name.contains('/') && in_folders.any(|(_, stream)| is_own(stream)) {
             return None;
         }
         let finding = Finding::new(
