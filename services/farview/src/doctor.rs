@@ -28,8 +28,7 @@ impl farview_doctor::Services for Services {
         tools.any(|tool| {
             let (_, schema) = (tool.command)();
             let mut names = arguments.iter().filter_map(|word| word.strip_prefix("--")?.split('=').next());
-            let is_known = |name: &str| schema.flag(name).or_else(|| schema.flag(name.strip_prefix("no-")?)).is_some();
-            arguments.iter().any(|word| word == tool.name) && names.all(is_known)
+            arguments.iter().any(|word| word == tool.name) && names.all(|name| schema.accepts(name))
         })
     }
 

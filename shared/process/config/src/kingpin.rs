@@ -82,7 +82,7 @@ pub(crate) fn check_missing_values(argv: &[String], schema: &Schema) -> Result<(
             .is_some_and(|spec| !matches!(spec.kind, FlagKind::Switch));
         let next_is_flag = next.strip_prefix("--").is_some_and(|rest| {
             let name = rest.split_once('=').map_or(rest, |(name, _)| name);
-            schema.flag(name).or_else(|| schema.flag(name.strip_prefix("no-")?)).is_some()
+            schema.accepts(name)
         });
         if takes_value && next_is_flag {
             return Err(Error::Usage(format!("flag {flag} needs a value")));

@@ -140,6 +140,11 @@ impl Schema {
         self.flags.get(name)
     }
 
+    /// Returns whether `name` is that of a flag, with or without the prefix `no-`.
+    pub fn accepts(&self, name: &str) -> bool {
+        self.flag(name).or_else(|| self.flag(name.strip_prefix("no-")?)).is_some()
+    }
+
     /// Returns all flags, sorted by name.
     pub fn flags(&self) -> impl Iterator<Item = &FlagSpec> {
         self.flags.values()

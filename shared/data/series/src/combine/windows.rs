@@ -6,8 +6,7 @@
 //! For example, the replica `a` has 7 samples in a window, and `b` has 10. The window gets the aggregates of `b`, although `a` is the first
 //! source.
 //!
-//! The invariant: the pieces of a window stand for each sample at most once. Where that cannot be known, the window is marked as uncertain, and
-//! the answer says so.
+//! The invariant: a window counts each sample at most once. Where that cannot be known, the window is marked as uncertain, and the answer says so.
 
 mod choice;
 mod piece;
