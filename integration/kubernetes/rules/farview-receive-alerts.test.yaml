@@ -13,6 +13,7 @@ tests:
       - {series: 'farview_journal_complete_until_timestamp_seconds', values: 0+60x60}
       - {series: 'farview_journal_cut_wait_seconds', values: 30x60}
       - {series: 'farview_journal_damaged_segments', values: 0x60}
+      - {series: 'farview_receive_last_late_backlog_timestamp_seconds', values: 60x60}
       - {series: 'thanos_receive_config_last_reload_successful', values: 1x60}
       - {series: 'farview_receive_limits_last_reload_successful', values: 1x60}
     promql_expr_test:
@@ -83,6 +84,14 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 40m
         exp_samples: [{labels: '{alertname="FarviewReceiveDamagedJournal"}', value: 1}]
+  - name: FarviewReceiveLateBacklog
+    interval: 1m
+    input_series:
+      - {series: 'farview_receive_last_late_backlog_timestamp_seconds', values: 0x29 1800x30}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{alertname="FarviewReceiveLateBacklog"}', value: 1}]
   - name: FarviewReceiveReloadFailed
     interval: 1m
     input_series:

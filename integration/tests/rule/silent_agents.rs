@@ -92,18 +92,20 @@ async fn the_backlog_of_an_agent_without_a_replica_label_corrects_the_alerts() {
         {alert: Hot, expr: 'last_over_time(hot[40s]) > 0'},
         {alert: Pending, expr: 'hot > 0', for: 1h},
         {alert: Stale, expr: 'hot > 0 and on () vector(time()) > END', for: 35s},
-        {alert: Unseen, expr: 'failed > 0'}]}]";
+        {alert: Unseen, expr: 'failed > 0'},
+        {alert: Seen, expr: 'brief > 0'}]}]";
     let dir = tempfile::tempdir().unwrap();
     let inbox = Inbox::start(None).await.unwrap();
     // The ruler reaches this time in 15 to 30 seconds.
     let end = (now() - 150_000) / 15_000 * 15_000;
     let mut flags = rule_arguments(dir.path(), &RULES.replace("END", &(end / 1_000).to_string()), &inbox);
     flags.push("--no-farview.compaction".to_owned());
-    let (all, url) = crate::receive::start_all(dir.path(), &Vec::from_iter(flags.iter().map(String::as_str))).await;
+    let (mut all, url) = crate::receive::start_all(dir.path(), &Vec::from_iter(flags.iter().map(String::as_str))).await;
     let last = end + 9 * 60_000;
     let steady = |last: i64| scrapes(end - 20 * 60_000, last).into_iter().map(|time| (time, 1.0));
     let of_node = ["up", "hot"].map(|metric| series("", metric, "cut-off", steady(end)));
-    push(&url, &[&of_node[..], &[series("", "up", "healthy", steady(last))]].concat()).await;
+    let brief = series("", "brief", "healthy", [(end + 5_000, 1.0), (end + 10_000, 0.0)].into_iter());
+    push(&url, &[&of_node[..], &[series("", "up", "healthy", steady(last)), brief]].concat()).await;
     let is_annotated = |alert: &Received| alert.is_firing() && alert.annotations.get("missing_data").is_some();
     arrival(&inbox, "Hot", end + 3 * 60_000, Received::is_firing).await;
     arrival(&inbox, "Hot", 0, is_annotated).await;
@@ -126,4 +128,15 @@ async fn the_backlog_of_an_agent_without_a_replica_label_corrects_the_alerts() {
         start.as_millisecond() > end + 3 * 60_000
     };
     farview_testkit::until("the pending alert has begun again", has_restarted).await;
+    let arrived = all.metric("farview_receive_last_late_backlog_timestamp_seconds", "").await.unwrap();
+    assert!(arrived >= (pushed / 1_000) as f64, "{arrived}");
+
+    // The next process evaluates these times once more, and knows from `ALERTS` what was sent.
+    all.signal("TERM").await.unwrap();
+    all.ended().await.unwrap();
+    let restarted = now();
+    all.restart().unwrap();
+    all.ready().await.unwrap();
+    arrival(&inbox, "Seen", restarted, |alert| !alert.is_firing()).await;
+    assert!(inbox.named("Seen").iter().all(|alert| !alert.is_firing() || alert.arrived < pushed));
 }

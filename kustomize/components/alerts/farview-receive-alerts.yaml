@@ -65,6 +65,13 @@ groups:
           summary: "An object of the journal is damaged or was deleted."
           description: The logs of the receivers name it. Restore it within an hour, or the blocks may lack its samples.
           runbook_url: docs/guides/runbooks.md#farviewreceivedamagedjournal
+      - alert: FarviewReceiveLateBacklog
+        expr: time() - max(farview_receive_last_late_backlog_timestamp_seconds > 0) < 1800
+        labels: {severity: warning}
+        annotations:
+          summary: "Samples have arrived after rules had gone on without them."
+          description: Recorded series lack them, and alerts may have missed an incident. The doctor names the sender and the times.
+          runbook_url: docs/guides/runbooks.md#farviewreceivelatebacklog
       - alert: FarviewReceiveReloadFailed
         expr: thanos_receive_config_last_reload_successful == 0 or farview_receive_limits_last_reload_successful == 0
         for: 10m

@@ -146,8 +146,9 @@ async fn watch(receiver: Arc<Receiver>, labels: CommonLabels) {
         }
         let receiver = Arc::clone(&receiver);
         let round = move || {
-            let Receiver { journal, deliveries, admission, rules, .. } = &*receiver;
+            let Receiver { journal, deliveries, admission, rules, metrics, .. } = &*receiver;
             deliveries.round(journal.head(), journal.slots(), journal.now());
+            metrics.last_late_backlog.set(deliveries.late.last_arrival().unwrap_or(0) / 1_000);
             admission.round(journal, &rules.tenants);
         };
         let _ = tokio::task::spawn_blocking(round).await;

@@ -41,6 +41,7 @@ use outage::{Interrupted, LastSamples, Outage};
 use parking_lot::Mutex;
 use silences::Silence;
 use std::collections::{BTreeMap, BTreeSet};
+use stopped::Stopped;
 use targets::{Key, ScrapeSeries, Target, Targets};
 use times::{DROPPED_AFTER, MIN_PAUSE};
 use twins::{AwaitedTwin, Twins};
@@ -272,11 +273,11 @@ impl Deliveries {
     fn follow_stopped_targets(&self, info: &mut SenderInfo, targets: &[Target<'_>], newest: i64, now: i64) {
         let has_replica_label =
             |target: &Target<'_>| self.replica_labels.iter().any(|name| target.stream.external().get(name).is_some());
-        let found = stopped::find(targets, newest, has_replica_label);
-        let ends = || found.iter().map(|one| one.target.last());
-        info.unanswered_since = ends().chain(info.unanswered_since).min();
-        info.last_silence = ends().chain(info.last_silence).max();
-        self.late.watch(info, stopped::first_missed_scrapes(&found, newest), targets, now);
+        let stopped = Stopped::of(targets, newest, has_replica_label);
+        let silences = stopped.silences();
+        info.unanswered_since = silences.iter().copied().chain(info.unanswered_since).min();
+        info.last_silence = silences.into_iter().chain(info.last_silence).max();
+        self.late.watch(info, stopped.first_missed_scrapes(), targets, now);
     }
 
     /// Announces the backlog of a twin that has returned. Returns the twin while rules wait for it.

@@ -21,6 +21,7 @@ pub(crate) struct Metrics {
     /// The last use of each label set of these two.
     used: Arc<Mutex<HashMap<LabelSet<2>, Instant>>>,
     pub(crate) pending: Gauge,
+    pub(crate) last_late_backlog: Gauge,
     pub(crate) rejected: By<1, Counter>,
     pub(crate) limited: By<1, Counter>,
     pub(crate) series_limit: By<1, Gauge>,
@@ -44,6 +45,7 @@ impl Metrics {
             samples: Family::new_with_constructor(sizes),
             used: Arc::default(),
             pending: Gauge::default(),
+            last_late_backlog: Gauge::default(),
             rejected: Family::default(),
             limited: Family::default(),
             series_limit: Family::default(),
@@ -58,6 +60,11 @@ impl Metrics {
             "rejected_samples",
             "Number of samples that were invalid or beyond a limit for series (400), or too old or too new (409)",
             this.rejected.clone(),
+        );
+        own.register(
+            "last_late_backlog_timestamp_seconds",
+            "Time at which samples last arrived after rules had gone on without them; 0 if none did",
+            this.last_late_backlog.clone(),
         );
         own.register(
             "limits_last_reload_successful",

@@ -31,7 +31,7 @@ pub(crate) struct Receiver {
     pub(crate) admission: Arc<Admission>,
     pub(crate) deliveries: Deliveries,
     pub(crate) step_aside: StepAside,
-    metrics: Metrics,
+    pub(crate) metrics: Metrics,
     decoders: Arc<Semaphore>,
     limits: Limits,
     senders: Twins,

@@ -335,7 +335,7 @@ impl farview_bootstrap::App for App {
         process.tasks.spawn("missing data", async move |stop: CancellationToken| {
             let expiring = crate::manager::expiring::run(&facts.shared, facts.board.clone());
             let client = &facts.shared.client;
-            let backlogs = client.silent_agents.watch_backlogs(client);
+            let backlogs = client.late_backlogs.watch(client);
             let all = async { tokio::join!(facts.watch_results(), missing.run(), expiring, backlogs) };
             stop.run_until_cancelled(all).await;
             Ok(())

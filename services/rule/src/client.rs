@@ -3,6 +3,7 @@
 mod grpc;
 mod histogram;
 mod json;
+mod late_backlogs;
 mod local;
 pub(crate) mod missing_input;
 mod number;
@@ -25,6 +26,7 @@ use farview_storeapi::{Cause, Notice, SenderInfo, attached, notice};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use late_backlogs::LateBacklogs;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -216,6 +218,7 @@ pub(crate) struct Client {
     /// The [writers](crate::book::RuleEntry::writer) of its rules.
     pub(crate) writers: Mutex<BTreeSet<u32>>,
     pub(crate) silent_agents: SilentAgents,
+    pub(crate) late_backlogs: LateBacklogs,
     method: Method,
     only_prometheus_params: bool,
     timeout: Duration,
@@ -248,6 +251,7 @@ impl Client {
             written: Mutex::default(),
             writers: Mutex::default(),
             silent_agents: SilentAgents::default(),
+            late_backlogs: LateBacklogs::default(),
             method: if flags.method == "GET" { Method::GET } else { Method::POST },
             only_prometheus_params: flags.only_prometheus_params,
             timeout: flags.timeout.get(),

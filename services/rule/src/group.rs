@@ -19,6 +19,7 @@ mod edits;
 mod evaluation;
 mod held;
 mod inputs;
+mod late_backlogs;
 mod offset;
 mod order;
 mod other_rulers;

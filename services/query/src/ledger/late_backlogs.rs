@@ -126,8 +126,17 @@ impl Ledger {
                 *arrived = sender.late_backlogs.iter().map(|times| times.maxt).fold(*arrived, i64::max);
             }
         }
-        let describe = |(name, (times, arrived))| notice::late_backlog(name, times, arrived);
-        found.into_iter().take(MAX_NOTICES).map(describe).collect()
+        let mut found = Vec::from_iter(found.into_iter().map(|(name, backlog)| (name.to_owned(), backlog)));
+        // Rulers need the times of all of them.
+        let others = found.split_off(found.len().min(MAX_NOTICES));
+        if let Some((name, (all, last))) = found.last_mut().filter(|_| !others.is_empty()) {
+            *name = format!("{name} (and {} more)", others.len());
+            for (_, (times, arrived)) in others {
+                *all = all.union(times);
+                *last = arrived.max(*last);
+            }
+        }
+        found.into_iter().map(|(name, (times, arrived))| notice::late_backlog(&name, times, arrived)).collect()
     }
 
     fn rule_names(&self) -> impl Iterator<Item = &str> {
@@ -204,6 +213,22 @@ mod tests {
             };
             assert_eq!([count(last), count(last + 1)], [1, 0], "{metric}");
         }
+    }
+
+    #[test]
+    fn the_last_notice_has_the_times_of_all_further_senders() {
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000);
+        let mut ledger = Ledger::new(Duration::from_mins(5), Vec::new(), now);
+        let sender = |number: i64| SenderInfo {
+            name: format!("sender-{number}"),
+            late_backlogs: vec![TimeRange::new(10 - number, 20 + number)],
+            ..SenderInfo::default()
+        };
+        ledger.late_backlogs = (0..5).map(sender).collect();
+        let matchers = [Matcher::equal(METRIC_NAME, "job:up:sum")];
+        let found = ledger.late_backlogs(&EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL });
+        assert_eq!(Vec::from_iter(found.iter().map(|notice| notice.times.maxt)), [20, 21, 24]);
+        assert_eq!((found[2].times.mint, &found[2].cause), (6, &farview_storeapi::Cause::LateBacklog(24)));
     }
 
     #[test]

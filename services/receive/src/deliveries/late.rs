@@ -296,6 +296,11 @@ impl LateBacklogs {
         self.0.lock().senders.iter().filter_map(describe).take(3).collect()
     }
 
+    /// Returns the time at which the last late backlog has arrived, in ms.
+    pub(crate) fn last_arrival(&self) -> Option<i64> {
+        self.0.lock().senders.values().filter_map(|sender| Some(sender.times().last()?.maxt)).max()
+    }
+
     /// Returns whether the bucket is known to have all findings.
     pub(crate) fn is_stored(&self) -> bool {
         self.0.lock().is_stored

@@ -9,73 +9,77 @@
 //! The invariant: a steady target of such agents stops unnoticed only if it has a stale marker or a successor.
 
 use super::late::Missed;
-use super::rhythm::{Rhythm, STEADY_AFTER, interval_of};
+use super::rhythm::{STEADY_AFTER, interval_of};
 use super::targets::Target;
-use super::times::{MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
+use super::times::{MIN_PAUSE, QUEUE_SPREAD};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of silences of a sender whose backlogs are looked for in one round.
-const MAX_WATCHED: usize = 8;
+/// Maximum number of targets of a sender whose backlogs are looked for in one round.
+const MAX_WATCHED: usize = 16;
+/// Of the targets that stop within this time, the backlog of one is looked for. In ms.
+const WATCHED_EVERY: i64 = 10_000;
 
-/// A target that has stopped, with its scrape interval in ms.
+/// The targets of a sender that have stopped without a stale marker.
 pub(super) struct Stopped<'t, 'a> {
-    pub(super) target: &'t Target<'a>,
-    interval: i64,
+    all: &'t [Target<'a>],
+    /// Each with its scrape interval in ms, the newest first.
+    stopped: Vec<(&'t Target<'a>, i64)>,
 }
 
-/// Returns one target for each second in which some have stopped, the oldest first. `newest` is the last scrape of the sender, in ms.
-pub(super) fn find<'t, 'a>(
-    targets: &'t [Target<'a>],
-    newest: i64,
-    has_replica_label: impl Fn(&Target<'_>) -> bool,
-) -> Vec<Stopped<'t, 'a>> {
-    let mut intervals = BTreeMap::new();
-    let mut is_overdue = |target: &Target<'a>| {
-        let interval = intervals.entry(target.job()).or_insert_with(|| interval_of(target));
-        newest - target.last() > interval.unwrap_or(0) + QUEUE_SPREAD
-    };
-    let candidates = targets.iter().filter(|target| {
-        target.last() - target.first() >= STEADY_AFTER
-            && newest - target.last() > QUEUE_SPREAD
-            && !target.series.has_ended()
-            && !has_replica_label(target)
-            && is_overdue(target)
-    });
-    let beginnings = std::cell::LazyCell::new(|| {
-        let names = |target: &Target<'a>| [target.job(), target.instance()].map(|name| (name, target.first()));
-        BTreeSet::from_iter(targets.iter().flat_map(names).filter(|(name, _)| !name.is_empty()))
-    });
-    // A rollout starts a target of the same job. A renamed job has the same instances.
-    let has_successor = |target: &Target<'a>, interval: i64| {
-        let times = |name| (name, target.last() - MIN_PAUSE)..=(name, target.last() + interval + MIN_PAUSE);
-        [target.job(), target.instance()].into_iter().any(|name| beginnings.range(times(name)).next().is_some())
-    };
-    let mut found = BTreeMap::new();
-    for target in candidates {
-        let second = target.last() / 1_000;
-        if found.contains_key(&second) || has_successor(target, 0) {
-            continue;
+impl<'t, 'a> Stopped<'t, 'a> {
+    /// Finds those without a replica label. `newest` is the last scrape of the sender, in ms.
+    pub(super) fn of(all: &'t [Target<'a>], newest: i64, has_replica_label: impl Fn(&Target<'_>) -> bool) -> Self {
+        let mut intervals = BTreeMap::new();
+        let mut seconds = BTreeSet::new();
+        let mut stopped = Vec::new();
+        for target in all.iter().filter(|target| !target.series.has_ended() && !has_replica_label(target)) {
+            let is_overdue = |interval: &i64| newest - target.last() > interval + QUEUE_SPREAD;
+            // Reading the interval of each target would cost too much.
+            let mut of_job = || *intervals.entry(target.job()).or_insert_with(|| interval_of(target).unwrap_or(0));
+            if is_overdue(&0)
+                && is_overdue(&of_job())
+                && seconds.insert((target.job(), target.last() / 1_000, is_steady(target)))
+            {
+                stopped.extend(interval_of(target).filter(is_overdue).map(|interval| (target, interval)));
+            }
         }
-        let interval = Rhythm::of(target).and_then(|rhythm| rhythm.interval).filter(|time| *time <= MAX_INTERVAL);
-        let interval =
-            interval.filter(|time| newest - target.last() > time + QUEUE_SPREAD && !has_successor(target, *time));
-        found.extend(interval.map(|interval| (second, Stopped { target, interval })));
+        stopped.sort_by_key(|(target, _)| std::cmp::Reverse(target.last()));
+        Self { all, stopped }
     }
-    found.into_values().collect()
-}
 
-/// Returns the first missed scrape of the newest silences, unless their delay is still normal.
-pub(super) fn first_missed_scrapes(stopped: &[Stopped<'_, '_>], newest: i64) -> Vec<Missed> {
-    let missed = stopped.iter().rev().filter_map(|Stopped { target, interval }| {
-        let end = target.last() + interval + MIN_PAUSE;
-        (newest > end).then(|| Missed {
-            around: (target.last(), end),
+    /// Returns the last scrapes of the steady targets that have no successor, in ms.
+    pub(super) fn silences(&self) -> Vec<i64> {
+        if self.stopped.is_empty() {
+            return Vec::new();
+        }
+        // A renamed job has the same instances. A new target of the same job is a rollout only for a sender that sends no stale markers.
+        let sends_markers = self.all.iter().any(|target| target.series.has_ended());
+        let names = |target: &Target<'a>| [target.instance(), if sends_markers { "" } else { target.job() }];
+        let beginnings = self.all.iter().flat_map(|target| names(target).map(|name| (name, target.first())));
+        let beginnings = BTreeSet::from_iter(beginnings.filter(|(name, _)| !name.is_empty()));
+        let has_successor = |target: &Target<'a>, interval: i64| {
+            let times = |name| (name, target.last() - MIN_PAUSE)..=(name, target.last() + interval + MIN_PAUSE);
+            names(target).into_iter().any(|name| beginnings.range(times(name)).next().is_some())
+        };
+        let silent =
+            self.stopped.iter().filter(|(target, interval)| is_steady(target) && !has_successor(target, *interval));
+        silent.map(|(target, _)| target.last()).collect()
+    }
+
+    /// Returns the first missed scrape of the targets that have stopped last. One that is new or seems to be replaced may deliver it too.
+    pub(super) fn first_missed_scrapes(&self) -> Vec<Missed> {
+        let mut times = BTreeSet::new();
+        let watched = self.stopped.iter().filter(|(target, _)| times.insert(target.last() / WATCHED_EVERY));
+        let missed = |(target, interval): &(&Target<'_>, i64)| Missed {
+            around: (target.last(), target.last() + interval + QUEUE_SPREAD),
             job: target.job().to_owned(),
             instance: target.instance().to_owned(),
             arrived: 0,
-        })
-    });
-    // The targets of one agent stop within a scrape interval.
-    let mut minutes = BTreeSet::new();
-    missed.filter(|one| minutes.insert(one.around.0 / MIN_PAUSE)).take(MAX_WATCHED).collect()
+        };
+        watched.take(MAX_WATCHED).map(missed).collect()
+    }
+}
+
+fn is_steady(target: &Target<'_>) -> bool {
+    target.last() - target.first() >= STEADY_AFTER
 }

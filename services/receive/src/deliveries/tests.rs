@@ -980,15 +980,26 @@ fn without_replica_labels_a_steady_target_that_just_stops_shows_a_silent_agent()
 }
 
 #[test]
+fn a_new_node_is_no_successor_for_a_sender_with_stale_markers() {
+    let head = Head::new(0);
+    for (instance, times) in [("a", 0..=30), ("b", 0..=50), ("new", 31..=50), ("removed", 0..=9)] {
+        add_target(&head, ["", "node", instance], minutes(times), 1.0);
+    }
+    add_target(&head, ["", "node", "removed"], minutes(10..=10), f64::from_bits(STALE_NAN_BITS));
+    assert_eq!(first_sender(&head, 50).unanswered_since, Some(30 * MINUTE));
+}
+
+#[test]
 fn the_backlog_of_an_agent_without_a_replica_label_is_late() {
-    for (resumed, late) in [(31, vec![[30, 50]]), (50, vec![])] {
+    for (first, resumed, now) in [(0, 31, 50), (25, 31, 50), (0, 31, 32), (0, 50, 50)] {
         let head = Head::new(0);
         let deliveries = deliveries();
-        add_target(&head, ["", "node", "a"], minutes(0..=30), 1.0);
-        add_target(&head, ["", "node", "b"], minutes(0..=50), 1.0);
-        announced(&deliveries, &head, 50 * MINUTE);
-        add_target(&head, ["", "node", "a"], minutes(resumed..=50), 1.0);
-        assert_eq!(announced(&deliveries, &head, 50 * MINUTE).unwrap().unanswered_since, None);
-        assert_eq!(late_minutes(&deliveries), late);
+        for (instance, times) in [("a", first..=30), ("b", 0..=now), ("new", 31..=now)] {
+            add_target(&head, ["", "node", instance], minutes(times), 1.0);
+        }
+        announced(&deliveries, &head, now * MINUTE);
+        add_target(&head, ["", "node", "a"], minutes(resumed..=now), 1.0);
+        assert_eq!(announced(&deliveries, &head, now * MINUTE).unwrap().unanswered_since, None);
+        assert_eq!(late_minutes(&deliveries), Vec::from_iter((resumed == 31).then_some([30, now])), "{first} {now}");
     }
 }

@@ -273,6 +273,7 @@ impl RuleRun {
             let left = schedule.times(first, until).map(|time| (time, gap.affected.clone())).collect();
             return self.gaps.fill(&gap, left, schedule.interval, now());
         };
+        let stored = Box::pin(self.stored_alerts(scope, &gap, &times)).await;
         let mut left = Vec::new();
         let mut results = Vec::new();
         // The state of an alert depends on all earlier times. If one of them lacks data, the later ones stay in the gap too.
@@ -299,7 +300,9 @@ impl RuleRun {
             }
             if !is_recording {
                 self.state.refresh(&state);
-                self.send_late(scope, state.notifications(&cx), time, &gap, &affected);
+                let mut alerts = state.notifications(&cx);
+                alerts.retain(|alert| !stored.has(alert));
+                self.send_late(scope, alerts, time, &gap, &affected);
                 unsettled = unsettled.union(&gap.affected.intersection(&affected));
                 affected = affected.union(&unsettled);
                 let unseen = gap.unseen();

@@ -126,8 +126,10 @@ pub(crate) struct RuleRun {
     pub(super) visibility: Visibility,
     /// The time since which complete results wait for [earlier ones](super::order), in ms.
     pub(super) deferred_since: Option<i64>,
-    /// The time up to which it has got gaps for the [backlogs of silent agents](super::unanswered), in ms.
+    /// The time up to which it has got gaps for the [late backlogs](super::late_backlogs), in ms.
     pub(super) backlogs_until: i64,
+    /// Whether such a gap is new. It is filled before the present, in which a pending alert could fire although it had healed.
+    pub(super) has_late_backlog: bool,
     is_slow: bool,
     /// The time since which each answer may have had a part of a write request, in ms.
     parts_since: Option<i64>,
@@ -169,7 +171,9 @@ impl RuleRun {
             marks: Vec::new(),
             visibility: Visibility::default(),
             deferred_since: None,
-            backlogs_until: now(),
+            // The previous owner of its group may not have seen the last ones.
+            backlogs_until: now() - 60_000,
+            has_late_backlog: false,
             is_slow: false,
             parts_since: None,
         }
@@ -280,7 +284,7 @@ impl RuleRun {
             Health::Incomplete(cause) => (false, cause.is_evaluated),
             health => (matches!(health, Health::Ok), false),
         };
-        if may_catch_up && is_healthy {
+        if may_catch_up && is_healthy || pass.may_catch_up && std::mem::take(&mut self.has_late_backlog) {
             return Ok(Step::CatchUp(Vec::new()));
         }
         let mut inputs = inputs::of_present(scope, self.number, t);
@@ -456,7 +460,7 @@ impl RuleRun {
             let firing: HashSet<_> = firing.map(|alert| shared.notifier.labels(&alert.labels)).collect();
             notifications.retain(|alert| !alert.resolved || !firing.contains(&shared.notifier.labels(&alert.labels)));
         }
-        if !self.gaps.is_empty() || shared.client.silent_agents.first_expected().is_some() {
+        if !self.gaps.is_empty() {
             self.sent.add(&notifications);
         }
         // Of the past, only changes are sent. The alerts that still fire are sent when the rule has reached the present.
@@ -600,9 +604,7 @@ impl RuleRun {
         self.outdated.take_if(|_| self.gaps.is_empty());
         let next = self.gaps.iter().map(|gap| gap.first).chain(self.cursor()).min().unwrap_or(0);
         self.earlier_results.take_if(|earlier| !earlier.reach(next - scope.group().query_offset, schedule.interval));
-        let expected =
-            scope.shared.client.silent_agents.first_expected().map(|time| time.max(t - scope.shared.catch_up));
-        self.sent.forget_before(self.gaps.iter().map(|gap| gap.first).chain(expected).min().unwrap_or(i64::MAX));
+        self.sent.forget_before(self.gaps.iter().next().map_or(i64::MAX, |gap| gap.first));
         for (first, last) in expired.iter().filter(|_| self.state.rule().alerting.is_none()) {
             scope.metrics.missed(*first, schedule.latest(*last), schedule.interval);
         }

@@ -1,4 +1,4 @@
-//! Remembers the alerts that a rule has sent while it has gaps, or may get one for the backlog of a silent agent.
+//! Remembers the alerts that a rule has sent while it has gaps.
 //!
 //! A gap can be evaluated several times, and also for results that were complete. The state of a rule forgets resolved alerts after 15
 //! minutes, so each of these evaluations would send them again.

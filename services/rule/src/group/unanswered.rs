@@ -8,19 +8,15 @@
 //! markers. At 12:05 they leave the lookback. The alert goes on until they resume, or until answers no longer mention the agent. A rate
 //! falls before anybody can know of the silence, so an alert that has just ended for that reason is reopened.
 //!
-//! The backlog of `a` may show that a pending alert had healed, or that another incident has come and gone. So when it arrives, alerting
-//! rules get a [gap](super::catch_up) for its times. Stored results cannot be replaced, so that is of no use to a rule that reads them.
+//! When the agent delivers its backlog, [`super::late_backlogs`] corrects the alerts.
 //!
 //! The invariant: beside a silent agent, an alert ends only if each series that it has read has a newer sample, or was ended by a running
 //! agent for another reason than a failed scrape.
 
 use super::inputs::LOOKBACK;
-use super::rule::RuleRun;
 use super::scope::Scope;
 use crate::book::{RuleEntry, reachable, selector_text};
 use crate::client::{Query, seconds};
-use crate::clock::now;
-use crate::status::gaps::Gap;
 use farview_model::rules::AlertState;
 use farview_model::{Labels, Matcher, TimeRange};
 use farview_rules::{AffectedResults, Alert, Pattern, RuleState, Strategy};
@@ -114,24 +110,6 @@ pub(super) async fn keep(
     let kept = doubtful.into_iter().filter_map(kept).collect();
     resolved.into_iter().filter(|alert| alert.unanswered.is_some()).for_each(|alert| before.reopen(alert));
     kept
-}
-
-impl RuleRun {
-    /// Adds a gap for each backlog of a silent agent that has arrived since the last call.
-    pub(super) fn add_late_backlogs(&mut self, scope: &Scope) {
-        let arrival = TimeRange::new(self.backlogs_until + 1, now());
-        self.backlogs_until = arrival.maxt;
-        let entry = self.entry(scope);
-        let group = scope.group();
-        let reads_scrapes = entry.selectors.iter().all(|selector| selector.recorded.is_none());
-        let applies = entry.rule.alerting.is_some() && reads_scrapes && group.strategy != Strategy::Warn;
-        let Some(cursor) = self.cursor().filter(|_| applies) else { return };
-        for (sender, since) in scope.shared.client.silent_agents.backlogs(arrival) {
-            let results = Pattern { labels: sender.labels.only(|name| entry.kept.keeps(name)), ..sender };
-            let first = group.schedule.next(since + group.query_offset);
-            self.add_gap(scope, Gap::new(first, cursor, AffectedResults::from_iter([results])));
-        }
-    }
 }
 
 /// An alerting rule, and the rules whose results it reads directly or through others.

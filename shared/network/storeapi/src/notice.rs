@@ -100,7 +100,10 @@ impl Notice {
     /// Reads a warning of which only the text is known. `now` is in Unix ms.
     pub fn parse(text: &str, now: i64) -> Self {
         let notice = text.strip_prefix(INFO).map_or_else(|| Self::warning(text), Self::info);
-        Self { cause: parse_cause(without_addresses(&notice.text).1, now), ..notice }
+        match parse_late_backlog(&notice.text) {
+            Some(times) => Self { cause: Cause::LateBacklog(times.maxt), times, ..notice },
+            None => Self { cause: parse_cause(without_addresses(&notice.text).1, now), ..notice },
+        }
     }
 
     /// Returns whether the answer is complete despite this message, as far as anyone can tell.
@@ -349,6 +352,13 @@ fn parse_cause(text: &str, now: i64) -> Cause {
     }
 }
 
+/// Returns the times of a [`late_backlog`]. Their end stands for its arrival, which the text does not have.
+fn parse_late_backlog(text: &str) -> Option<TimeRange> {
+    let (from, until) = text.strip_suffix(LATE_BACKLOG)?.rsplit_once(" between ")?.1.split_once(" and ")?;
+    let [from, until] = [from, until].map(|time| time.trim().parse::<jiff::Timestamp>().ok());
+    Some(TimeRange::new(from?.as_millisecond(), until?.as_millisecond()))
+}
+
 fn parse_evicted(text: &str) -> Option<i64> {
     Some(text.rsplit_once(EVICTED)?.1.parse::<jiff::Timestamp>().ok()?.as_millisecond())
 }
@@ -434,6 +444,12 @@ impl fmt::Display for Notice {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_text_of_a_late_backlog_has_its_times() {
+        let notice = late_backlog("west", TimeRange::new(1_500, 9_000), 9_000);
+        assert_eq!(Notice::parse(&notice.to_string(), 0), notice);
+    }
 
     fn cause(text: &str) -> Cause {
         Notice::parse(&format!("q:1: [::1]:2: {text}"), 100_000).cause

@@ -1,0 +1,85 @@
+//! Evaluates an alerting rule again for samples that have arrived after it had gone on without them.
+//!
+//! Rules do not wait for one silent agent of a sender. Its backlog may show that a pending alert had healed, or that an incident has come and
+//! gone. So each alerting rule gets a [gap](super::catch_up) for the times of a late backlog. Stored results cannot be replaced, so that is of no
+//! use to a rule that reads them.
+//!
+//! For example, a node is cut off from 12:00 to 12:30, and its disk is full from 12:10 to 12:20. That alert is sent at 12:30.
+//!
+//! The invariant: an incident of these times is sent unless `ALERTS` shows that some process has done so.
+
+use super::rule::RuleRun;
+use super::scope::Scope;
+use crate::book::selector_text;
+use crate::client::Query;
+use crate::clock::now;
+use crate::status::gaps::Gap;
+use farview_model::rules::AlertState;
+use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
+use farview_rules::{ALERT_STATE, ALERTS, AffectedResults, Notification, Strategy};
+use std::collections::HashSet;
+
+/// The source of such a gap.
+const SOURCE: &str = "late backlog";
+/// Maximum age of the times that are evaluated again, in ms. Receivers know of a silent agent for no longer.
+const MAX_AGE: i64 = 3 * 3_600_000;
+
+/// The alerts that `ALERTS` shows as firing at some evaluation times.
+#[derive(Default)]
+pub(super) struct StoredAlerts {
+    /// The labels that the ruler and its destination add.
+    added: Labels,
+    firing: HashSet<(i64, Labels)>,
+}
+
+impl StoredAlerts {
+    fn key(&self, labels: &Labels) -> Labels {
+        labels.without(|name| [METRIC_NAME, ALERT_STATE].contains(&name) || self.added.get(name) == labels.get(name))
+    }
+
+    /// Returns whether an alert was firing at the time of its start. Its end is sent in any case, because that pages nobody.
+    pub(super) fn has(&self, alert: &Notification) -> bool {
+        !alert.resolved && self.firing.contains(&(alert.starts_at, self.key(&alert.labels)))
+    }
+}
+
+impl RuleRun {
+    /// Adds a gap for the late backlogs that have arrived since the last call.
+    pub(super) fn add_late_backlogs(&mut self, scope: &Scope) {
+        let entry = self.entry(scope);
+        let group = scope.group();
+        let reads_scrapes = entry.selectors.iter().all(|selector| selector.recorded.is_none());
+        let applies = entry.rule.alerting.is_some() && reads_scrapes && group.strategy != Strategy::Warn;
+        let Some(cursor) = self.cursor().filter(|_| applies) else { return };
+        let arrival = TimeRange::new(self.backlogs_until + 1, now());
+        self.backlogs_until = arrival.maxt;
+        if let Some(since) = scope.shared.client.late_backlogs.since(arrival) {
+            let first = group.schedule.next((since + group.query_offset).max(cursor - MAX_AGE));
+            self.add_gap(scope, Gap::new(first, cursor, AffectedResults::total(SOURCE)));
+            self.has_late_backlog = true;
+        }
+    }
+
+    /// Returns its stored alerts for consecutive times of a gap, if a late backlog may be its reason. If they cannot be read, an incident may
+    /// be sent twice.
+    pub(super) async fn stored_alerts(&self, scope: &Scope, gap: &Gap, times: &[i64]) -> StoredAlerts {
+        let shared = &scope.shared;
+        let group = scope.group();
+        let is_late = gap.affected.patterns().iter().any(|pattern| &*pattern.source == SOURCE);
+        let Some(first) = times.first().filter(|_| is_late) else { return StoredAlerts::default() };
+        let rule = self.state.rule();
+        let labels = [(METRIC_NAME, ALERTS), ("alertname", &rule.name), (ALERT_STATE, AlertState::Firing.name())];
+        let text = selector_text(&labels.map(|(name, value)| Matcher::equal(name, value)));
+        let interval = group.schedule.interval;
+        // The series of a process that was killed have no stale markers.
+        let query =
+            Query { lookback: interval, ..Query::steps(&text, first - group.query_offset, times.len(), interval) };
+        let added = shared.history.added_labels(group).await.unwrap_or_default();
+        let mut stored = StoredAlerts { added: added.with(&shared.external), firing: HashSet::new() };
+        for (time, answer) in times.iter().zip(shared.client.query_steps(query).await.unwrap_or_default()) {
+            let keys = Vec::from_iter(answer.samples.iter().map(|sample| (*time, stored.key(&sample.labels))));
+            stored.firing.extend(keys);
+        }
+        stored
+    }
+}
