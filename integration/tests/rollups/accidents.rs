@@ -455,3 +455,37 @@ async fn a_second_upload_says_what_the_bucket_lacks() {
     let (is_done, said) = send("cluster=\"east\"").await;
     assert!(!is_done && said.contains("marked for deletion"), "{said}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_names_lost_raw_data_although_downsampled_data_remain() {
+    let site = Site::new();
+    upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0)]);
+    site.compact(&["--delete-delay=0s"]).await;
+    let backup = format!("--objstore-backup.config={}", folder_bucket(&site.dir.path().join("backup")));
+    assert!(tools(&site.bucket, &["bucket", "backup", &backup]).await.0);
+    let is_raw = |block: &PathBuf| farview_block::BlockMeta::read(block).unwrap().resolution() == 0;
+    blocks(&site.bucket).into_iter().filter(is_raw).for_each(|raw| std::fs::remove_dir_all(raw).unwrap());
+    assert!(!blocks(&site.bucket).is_empty());
+    let (is_done, said) = tools(&site.bucket, &["bucket", "backup", &backup]).await;
+    assert!(!is_done && said.contains("restore --state="), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_replaces_a_roll_up_that_was_made_again_without_the_expired_series() {
+    let site = Site::new();
+    upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0), ("cost", "b", 2.0)]);
+    let flags = ["--retention.config=[{series: '{pod=\"a\"}', raw: 30d, 5m: 30d, 1h: 30d}]", "--delete-delay=0s"];
+    site.compact(&flags).await;
+    let backup = format!("--objstore-backup.config={}", folder_bucket(&site.dir.path().join("backup")));
+    let (_, said) = tools(&site.bucket, &["bucket", "backup", &backup]).await;
+    let state = format!("--state={}", said.lines().find_map(|line| line.strip_prefix("state: ")).unwrap());
+    std::fs::remove_dir_all(site.bucket.join("farview")).unwrap();
+    let said = site.compact(&flags).await;
+    assert!(!site.rollups().is_empty(), "{said}");
+    let (is_done, said) = tools(&site.bucket, &["bucket", "backup", &backup]).await;
+    assert!(!is_done && said.contains("restore --state="), "{said}");
+    let (is_done, said) = tools(&site.bucket, &["bucket", "restore", &backup, &state]).await;
+    assert!(is_done && site.bucket.join("farview/restored.json").exists(), "{said}");
+    assert_constant(&cost(&site, "5m").await, 3.0);
+    assert!(tools(&site.bucket, &["bucket", "backup", &backup]).await.0);
+}

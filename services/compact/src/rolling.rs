@@ -275,6 +275,8 @@ impl Roller<'_> {
         let mut description =
             Description::new(details.clone(), self.settings.replica_labels.clone(), resolution.unwrap_or_default());
         all.iter().for_each(|block| description.add_block(&block.meta, range));
+        let whole = all.iter().map(|block| &*block.meta).filter(|meta| !is_filtered(meta));
+        description.lacks_expired = !description.is_within(whole);
         // Blocks that have been merged still have the labels of their sidecars, which queries then do not have to ask.
         for meta in
             self.blocks.fetched.blocks.values().map(|block| &block.meta).filter(|meta| meta.range().overlaps(range))

@@ -15,7 +15,7 @@ use crate::store::{Limits, PrometheusStore};
 use crate::timeline::Timeline;
 use crate::upload::{Upload, UploadChecks};
 use axum::Router;
-use farview_block::{Shipper, ShipperConfig, ShipperMetrics, Source};
+use farview_block::{RepeatUploads, Shipper, ShipperConfig, ShipperMetrics, Source};
 use farview_bootstrap::{CancellationToken, GrpcServer, HttpServer, Process, Servers, fit_memory};
 use farview_httpclient::HttpClientConfig;
 use farview_leaf::{LeafLimits, LeafService};
@@ -78,7 +78,7 @@ fn upload(config: &Config, process: &Process, heartbeat: &Heartbeat) -> anyhow::
     let bucket = bucket.purpose(Purpose::Upload);
     let flush = flags.flush_on_shutdown.then(|| flags.tsdb_path.clone());
     Ok(Some(Upload {
-        shipper: Shipper::new(bucket, shipper, metrics).repeating_lost_uploads(),
+        shipper: Shipper::new(bucket, shipper, metrics).repeating_uploads(RepeatUploads::AfterRestore),
         flush,
         prometheus: heartbeat.prometheus.clone(),
         state: Arc::clone(&heartbeat.state),

@@ -26,7 +26,7 @@ use farview_telemetry::logs::LogFlags;
 use futures::StreamExt as _;
 use journals::lost::BlockBuckets;
 use journals::{Direction, JournalCopy};
-use losses::{gone, lost_states, marked_after_flush};
+use losses::{gone, lost_blocks, marked_after_flush};
 use states::{State, States};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -228,9 +228,9 @@ impl Tool for Backup {
         state.for_earlier_states = for_earlier_states;
         state.own_journals = own_journals;
         state.open_windows = Some(journals.iter().flat_map(|copy| &copy.open_windows).copied().collect());
-        state.lost_states = lost_states(&states, &previous, &before, (&bucket, &source)).await?;
-        state.lost_states.retain(|time| *time >= previous.time - self.keep.as_millis());
-        problems.extend(state.lost_states.iter().copied().map(states::describe_loss));
+        state.lost_blocks = lost_blocks(&states, &previous, &before, (&bucket, &source)).await?;
+        state.lost_blocks.retain(|time, _| *time >= previous.time - self.keep.as_millis());
+        problems.extend(state.lost_blocks.keys().copied().map(states::describe_loss));
         for (copy, folder) in journals.iter().zip([String::new(), format!("{}/", Buckets::OTHER_JOURNALS)]) {
             state.journal_ends.extend(copy.ends.iter().map(|key| format!("{folder}{key}")));
         }

@@ -9,7 +9,9 @@ use super::metrics;
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use farview_block::deletions::{self, FINISHED, Request};
-use farview_block::{BlockId, BlockKind, DeletionMark, Inventory, JOURNALS, MarkReason, Mirror, change, checksums};
+use farview_block::{
+    BlockId, BlockKind, DeletionMark, Inventory, JOURNALS, MarkReason, Mirror, Restored, change, checksums,
+};
 use farview_bootstrap::Tool;
 use farview_config::{Error, Flags, TimeOrDuration};
 use farview_model::TimeRange;
@@ -97,8 +99,9 @@ impl Tool for Restore {
         if self.ids.is_empty() {
             plan.keep_expired(state.time, range, &target);
         }
-        let lost = state.lost_states.iter().filter(|time| states.times.contains(time) && self.state.is_none());
-        plan.problems.extend(lost.copied().map(super::backup::states::describe_loss));
+        let lost = state.lost_blocks.keys().filter(|time| states.times.contains(time) && self.state.is_none());
+        let lost = Vec::from_iter(lost.copied().map(super::backup::states::describe_loss));
+        plan.problems.extend(lost.iter().cloned());
         let added = plan.added().filter_map(|block| Some((saved.get(block.meta.ulid)?.kind, block))).collect();
         for (id, fault) in find_faults(&backup, added).await {
             if !self.ids.is_empty() {
@@ -148,7 +151,11 @@ impl Tool for Restore {
             }
         }
         if !self.dry_run {
-            problems.extend(apply(&plan, Mirror { from: &backup, to: &bucket }, &target, out).await?);
+            let failures = apply(&plan, Mirror { from: &backup, to: &bucket }, &target, out).await?;
+            if failures.is_empty() && lost.is_empty() && self.ids.is_empty() && range == TimeRange::ALL {
+                Restored { state: state.time, finished: bucket.now() }.write(&bucket).await?;
+            }
+            problems.extend(failures);
         }
         if has_journals {
             problems.extend(finish_journals(&journals, out).await?);

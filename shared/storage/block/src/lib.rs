@@ -29,6 +29,7 @@ mod listing;
 mod marks;
 mod mirror;
 mod renamed;
+mod restored;
 pub mod rewrite;
 pub mod rollups;
 mod shipper;
@@ -49,5 +50,8 @@ pub use listing::{BlockObjects, JOURNALS, Listing, list};
 pub use marks::{DeletionMark, MarkFile, MarkReason, NoCompactMark, NoDownsampleMark};
 pub use mirror::{Mirror, Mirrored};
 pub use renamed::Renamed;
-pub use shipper::{LeftOut, LeftOutReason, Shipped, Shipper, ShipperConfig, ShipperMetrics, record_as_uploaded};
+pub use restored::Restored;
+pub use shipper::{
+    LeftOut, LeftOutReason, RepeatUploads, Shipped, Shipper, ShipperConfig, ShipperMetrics, record_as_uploaded,
+};
 pub use transfer::{describe, upload};

@@ -5,16 +5,17 @@
 //! blocks. It is only a cache: the bucket is listed once if there are blocks that the state file does not list.
 //!
 //! For example, a sidecar is killed during an upload. The block has no `meta.json` in the bucket, so nobody reads it, and the next pass uploads
-//! it again. If the bucket is restored from last night's backup, it lacks the newest block of the state file. The pass then uploads the blocks
-//! of today again.
+//! it again. [`lost_uploads`] handles a bucket that has lost blocks.
 //!
 //! The invariant: a pass records a block as uploaded only when the bucket has all its samples.
 
 mod choice;
 mod left_out;
+mod lost_uploads;
 mod stage;
 
 pub use left_out::{LeftOut, Reason as LeftOutReason};
+pub use lost_uploads::RepeatUploads;
 
 use crate::error::BlockError;
 use crate::index_stats::measure;
@@ -150,8 +151,11 @@ pub struct Shipper {
     is_initialised: bool,
     /// Whether all blocks that an earlier process may have uploaded have been looked up in the bucket.
     is_reconciled: bool,
-    /// See [`Self::repeating_lost_uploads`].
-    repeats_lost: bool,
+    repeats_uploads: Option<RepeatUploads>,
+    /// The last restore after which it has repeated its uploads.
+    restored: Option<crate::Restored>,
+    /// Uploaded blocks in the data folder that the bucket has lost.
+    vanished: BTreeMap<BlockId, LeftOut>,
     /// The blocks that the last pass had to upload.
     waiting: Vec<BlockMeta>,
     /// Blocks in the data folder that are not uploaded.
@@ -216,7 +220,9 @@ impl Shipper {
             uploaded: BTreeSet::new(),
             is_initialised: false,
             is_reconciled: false,
-            repeats_lost: false,
+            repeats_uploads: None,
+            restored: None,
+            vanished: BTreeMap::new(),
             waiting: Vec::new(),
             skipped: BTreeMap::new(),
             lost: Vec::new(),
@@ -237,16 +243,9 @@ impl Shipper {
         }
     }
 
-    /// Lets it upload blocks again that the bucket has lost, or that its state file lists for another bucket. It looks for these in the
-    /// first pass, and in each pass with a new block.
-    #[must_use]
-    pub fn repeating_lost_uploads(self) -> Self {
-        Self { repeats_lost: true, ..self }
-    }
-
     /// Returns the blocks that are not going to be uploaded, although the bucket lacks their samples.
     pub fn left_out(&self) -> impl Iterator<Item = &LeftOut> {
-        self.lost.iter().chain(self.skipped.values())
+        self.lost.iter().chain(self.vanished.values()).chain(self.skipped.values())
     }
 
     /// Returns the times of the blocks that the last pass has not uploaded. They are unknown if it could not read the folder.
@@ -304,9 +303,10 @@ impl Shipper {
         let here: BTreeSet<BlockId> = local.iter().map(|block| block.meta.ulid).collect();
         self.note_lost(&local);
         self.skipped.retain(|id, _| here.contains(id));
+        self.vanished.retain(|id, _| here.contains(id));
         let mut wanted = self.wanted(local.clone());
         shipped.backlog = wanted.len();
-        if self.repeats_lost && !(self.is_reconciled && wanted.is_empty()) && self.forget_lost_uploads(&local).await? {
+        if self.review_uploads(&local, !self.is_reconciled || !wanted.is_empty()).await? {
             wanted = self.wanted(local);
             shipped.backlog = wanted.len();
         }
@@ -374,29 +374,6 @@ impl Shipper {
         local.retain(|block| !self.skipped.contains_key(&block.meta.ulid));
         self.waiting = local.iter().map(|block| block.meta.clone()).collect();
         local
-    }
-
-    /// Forgets the uploads after the newest one whose samples the bucket has. Returns whether there are any. Older blocks may have expired, or
-    /// an operator may have removed them.
-    async fn forget_lost_uploads(&mut self, local: &[Local]) -> Result<bool, BlockError> {
-        let uploaded = Vec::from_iter(local.iter().filter(|block| self.uploaded.contains(&block.meta.ulid)).cloned());
-        let Some(newest) = uploaded.last().map(|block| block.meta.ulid) else { return Ok(false) };
-        let listing = crate::listing::list_some(&self.bucket, &[newest].into()).await?;
-        if listing.blocks.get(&newest).is_some_and(|objects| objects.meta.is_some()) {
-            return Ok(false);
-        }
-        // A compactor may have put it into another block.
-        self.is_reconciled = false;
-        let holdings = Holdings::new(&self.look_up(&uploaded).await?, &self.config);
-        let lost = Vec::from_iter(uploaded.iter().rev().take_while(|block| !holdings.has(&block.meta)));
-        for Local { meta, .. } in &lost {
-            tracing::warn!(block = %meta.ulid, "the bucket lacks a block that was uploaded, uploading it again");
-            let parents = meta.compaction.parents.iter().map(|parent| &parent.ulid);
-            for id in meta.compaction.sources.iter().chain(parents).chain([&meta.ulid]) {
-                self.uploaded.remove(id);
-            }
-        }
-        Ok(!lost.is_empty())
     }
 
     /// Records the waiting blocks that Prometheus has deleted without merging them into one of the `local` blocks.

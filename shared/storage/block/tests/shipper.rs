@@ -1,7 +1,8 @@
 //! Uploads the blocks of a real Prometheus server to a real S3-compatible server.
 
 use farview_block::{
-    BlockId, BlockMeta, LeftOutReason, MetaFetcher, Parent, Shipper, ShipperConfig, ShipperMetrics, Source, list,
+    BlockId, BlockMeta, LeftOutReason, MetaFetcher, Parent, RepeatUploads, Restored, Shipper, ShipperConfig,
+    ShipperMetrics, Source, list,
 };
 use farview_model::Labels;
 use farview_objstore::{Bucket, BucketConfig, BucketMetrics};
@@ -428,30 +429,56 @@ async fn blocks_that_are_deleted_while_no_shipper_runs_are_named() {
     }
 }
 
+fn remove_from_bucket(setup: &Setup, ids: &[BlockId]) {
+    ids.iter().for_each(|id| std::fs::remove_dir_all(setup.folder.path().join(format!("blocks/{id}"))).unwrap());
+}
+
 #[tokio::test]
-async fn the_newest_blocks_are_uploaded_again_if_the_bucket_has_lost_them() {
+async fn all_uploads_to_another_bucket_are_repeated_at_once() {
     let setup = setup().await;
     let ids = Vec::from_iter(setup.local().iter().map(|meta| meta.ulid));
-    let remove = |id: &BlockId| std::fs::remove_dir_all(setup.folder.path().join(format!("blocks/{id}"))).unwrap();
-    let start = || setup.shipper(|_| {}).repeating_lost_uploads();
-    let (newest, older) = ids.split_last().unwrap();
-    let hidden = setup.data.join("hidden");
-    std::fs::rename(setup.data.join(newest.to_string()), &hidden).unwrap();
-    let mut running = start();
-    assert_eq!(running.pass(&labels()).await.unwrap().uploaded, older);
+    let start = || setup.shipper(|_| {}).repeating_uploads(RepeatUploads::AtOnce);
+    assert_eq!(start().pass(&labels()).await.unwrap().uploaded, ids);
+    for lacking in [&ids[..1], &ids[2..], &[]] {
+        remove_from_bucket(&setup, lacking);
+        assert_eq!(start().pass(&labels()).await.unwrap().uploaded, lacking);
+    }
+}
 
-    // A running shipper notices the loss when it has a new block.
-    older.iter().for_each(remove);
-    let requests = setup.server.requests();
-    assert!(running.pass(&labels()).await.unwrap().uploaded.is_empty());
-    assert_eq!(setup.server.requests(), requests);
-    std::fs::rename(hidden, setup.data.join(newest.to_string())).unwrap();
-    assert_eq!(running.pass(&labels()).await.unwrap().uploaded, ids);
+#[tokio::test]
+async fn lost_uploads_are_reported_until_a_restore_and_repeated_after_it() {
+    for restarts in [false, true] {
+        let setup = setup().await;
+        let ids = Vec::from_iter(setup.local().iter().map(|meta| meta.ulid));
+        let start = || setup.shipper(|_| {}).repeating_uploads(RepeatUploads::AfterRestore);
+        let (newest, older) = ids.split_last().unwrap();
+        let hidden = setup.data.join("hidden");
+        std::fs::rename(setup.data.join(newest.to_string()), &hidden).unwrap();
+        let mut shipper = start();
+        assert_eq!(shipper.pass(&labels()).await.unwrap().uploaded, older);
+        let requests = setup.server.requests();
+        shipper.pass(&labels()).await.unwrap();
+        assert_eq!(setup.server.requests(), requests);
 
-    // The oldest block has expired.
-    remove(&ids[0]);
-    assert!(start().pass(&labels()).await.unwrap().uploaded.is_empty());
-    ids[2..].iter().for_each(remove);
-    assert_eq!(start().pass(&labels()).await.unwrap().uploaded, ids[2..]);
-    assert_eq!(setup.check_visible_blocks(), ids.len() - 1);
+        // A running shipper notices the loss when it has a new block.
+        remove_from_bucket(&setup, older);
+        std::fs::rename(hidden, setup.data.join(newest.to_string())).unwrap();
+        assert_eq!(shipper.pass(&labels()).await.unwrap().uploaded, [*newest]);
+        assert!(shipper.pass(&labels()).await.unwrap().uploaded.is_empty());
+        assert_eq!(shipper.left_out().filter(|left| left.reason == LeftOutReason::Vanished).count(), older.len());
+
+        let bucket = setup.bucket();
+        Restored { state: 0, finished: bucket.now() + 2_000 }.write(&bucket).await.unwrap();
+        if restarts {
+            shipper = start();
+        }
+        assert_eq!(shipper.pass(&labels()).await.unwrap().uploaded, older);
+        assert_eq!((shipper.left_out().count(), setup.check_visible_blocks()), (0, ids.len()));
+
+        // The oldest block expires, and the restore is long ago.
+        remove_from_bucket(&setup, &ids[..1]);
+        Restored { state: 0, finished: 1 }.write(&bucket).await.unwrap();
+        let mut shipper = start();
+        assert!(shipper.pass(&labels()).await.unwrap().uploaded.is_empty() && shipper.left_out().next().is_none());
+    }
 }

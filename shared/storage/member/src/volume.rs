@@ -110,8 +110,7 @@ pub(crate) fn take_over(
             source: Source(source.to_owned()),
         };
         let shipper = Shipper::new(bucket.clone(), config, ShipperMetrics::default());
-        // The state file of Thanos may be about another bucket.
-        (if is_first_start { shipper.repeating_lost_uploads() } else { shipper }, labels)
+        (if is_first_start { shipper.repeating_uploads(farview_block::RepeatUploads::AtOnce) } else { shipper }, labels)
     };
     let mut left = Vec::from_iter(found.iter().cloned().map(shipper));
     let ready = process.readiness.latch("uploading the blocks that Thanos has left");

@@ -6,8 +6,10 @@
 
 use super::needed;
 use super::states::{State, States};
+use farview_block::inventory::provenance::is_rollup;
 use farview_block::lineage::{labels, sources};
-use farview_block::{BlockId, BlockKind, BlockState, FetchedBlock, Holders, Inventory};
+use farview_block::rollups::Description;
+use farview_block::{BlockId, BlockKind, BlockMeta, BlockState, FetchedBlock, Holders, Inventory, is_filtered};
 use farview_config::PromDuration;
 use farview_facts::Service;
 use farview_objstore::Bucket;
@@ -45,61 +47,79 @@ pub(super) fn gone(state: &State, backup: &Inventory, bucket: &Inventory) -> Vec
     gone.map(|block| block.meta.ulid).collect()
 }
 
-/// Returns the blocks of a state that have vanished from the bucket, and that no deletion of series has emptied.
+/// Returns the blocks and roll-ups of a state that have vanished from the bucket, and that cannot be made again from what it has.
 fn vanished<'a>(state: &State, backup: &'a Inventory, bucket: &Inventory) -> Vec<&'a FetchedBlock> {
-    let tombstones = bucket.described().filter(|(entry, _)| entry.state == BlockState::Tombstone);
-    let tombstones: Holders<'_> = tombstones.map(|(_, block)| &*block.meta).collect();
-    let absent = gone(state, backup, bucket).into_iter().filter(|id| bucket.block(*id).is_none());
-    absent.filter_map(|id| backup.block(id)).filter(|block| !tombstones.have_all(&block.meta, |_| true)).collect()
+    let with_state = |is_wanted: fn(&BlockState) -> bool| {
+        Vec::from_iter(bucket.described().filter(|(entry, _)| is_wanted(&entry.state)).map(|(_, block)| &*block.meta))
+    };
+    // A deletion of series has emptied these.
+    let tombstones = Holders::from_iter(with_state(|state| *state == BlockState::Tombstone));
+    let in_use = with_state(BlockState::is_in_use);
+    let holders = Holders::from_iter(in_use.iter().copied());
+    let has_totals = |rollup: &BlockMeta, own: Description| {
+        let overlapping = in_use.iter().filter(|other| other.range().overlaps(rollup.range()));
+        let successors = overlapping.filter_map(|other| Description::of(other));
+        let successors = successors.filter(|other| own.lacks_expired || !other.lacks_expired);
+        let rolled_up = BTreeSet::from_iter(successors.flat_map(|other| other.sources));
+        let is_whole = |source: &BlockId| holders.of(*source).iter().any(|other| !is_filtered(other));
+        own.sources.iter().all(|source| rolled_up.contains(source) || is_whole(source))
+    };
+    let is_replaced = |meta: &BlockMeta| match Description::of(meta) {
+        Some(description) => has_totals(meta, description),
+        None => holders.have_all(meta, |other| other.resolution() <= meta.resolution()),
+    };
+    let absent = state.blocks.difference(&state.unrestored).filter(|id| bucket.block(**id).is_none());
+    let absent = absent.filter_map(|id| backup.block(*id));
+    absent.filter(|block| !is_replaced(&block.meta) && !tombstones.have_all(&block.meta, |_| true)).collect()
 }
 
 /// Returns whether a retention can have marked and deleted a block within the time `since_last_run`. Times are in ms.
-fn may_have_expired(block: &FetchedBlock, compactors: &[Service], since_last_run: i64, now: i64) -> bool {
-    let flag = match block.meta.resolution() {
+fn may_have_expired(meta: &BlockMeta, compactors: &[Service], since_last_run: i64, now: i64) -> bool {
+    let flag = match meta.resolution() {
+        _ if is_rollup(meta) => "retention.rollups",
         0 => "retention.resolution-raw",
-        ..3_600_000 => "retention.resolution-5m",
+        1..3_600_000 => "retention.resolution-5m",
         _ => "retention.resolution-1h",
     };
-    let mut periods = compactors.iter().filter_map(|one| one.flag(flag).parse().ok().map(PromDuration::as_millis));
-    match compactors.is_empty() {
-        true => since_last_run > DEFAULT_DELETE_DELAY,
-        false => periods.any(|period| period > 0 && now - block.meta.max_time > period),
-    }
+    let explains = |compactor: &Service| {
+        let millis = |flag: &str| compactor.flag(flag).parse().map_or(0, PromDuration::as_millis);
+        let has_file = compactor.explicit.iter().any(|flag| flag.starts_with("retention.config"));
+        since_last_run >= millis("delete-delay") && (has_file || (1..now - meta.max_time).contains(&millis(flag)))
+    };
+    if compactors.is_empty() { since_last_run >= DEFAULT_DELETE_DELAY } else { compactors.iter().any(explains) }
 }
 
-/// Returns the next [`State::lost_states`]. A bucket that was lost has none of the blocks, or only those that a restore has written so far.
-pub(super) async fn lost_states(
+/// Returns the next [`State::lost_blocks`]. A bucket that was lost has none of the blocks, or only those that a restore has written so far.
+pub(super) async fn lost_blocks(
     states: &States,
     previous: &State,
     backup: &Inventory,
     (live, bucket): (&Bucket, &Inventory),
-) -> anyhow::Result<BTreeSet<i64>> {
-    let mut times = BTreeSet::new();
-    for time in previous.lost_states.iter().filter(|time| states.times.contains(time)) {
-        if !vanished(&states.read(*time).await?, backup, bucket).is_empty() {
-            times.insert(*time);
-        }
+) -> anyhow::Result<BTreeMap<i64, BTreeSet<BlockId>>> {
+    let mut all = BTreeMap::new();
+    for (time, known) in previous.lost_blocks.iter().filter(|(time, _)| states.times.contains(time)) {
+        let ids = vanished(&states.read(*time).await?, backup, bucket).into_iter().map(|block| block.meta.ulid);
+        all.insert(*time, BTreeSet::from_iter(ids.filter(|id| known.is_empty() || known.contains(id))));
     }
     let lost = vanished(previous, backup, bucket);
-    if lost.is_empty() {
-        return Ok(times);
-    }
+    let compactors = if lost.is_empty() { Vec::new() } else { farview_block::compactors::reports(live).await? };
     let saved = previous.blocks.difference(&previous.unrestored).filter(|id| backup.blocks.blocks.contains_key(id));
     let remaining = saved.clone().filter_map(|id| bucket.block(*id)).filter(|block| block.marked_at().is_none());
     let remaining = Vec::from_iter(remaining);
     let first_written = remaining.iter().map(|block| block.objects.modified).min();
-    let is_bucket_lost = first_written.map_or(lost.len() == saved.count(), |time| time > previous.time);
-    let is_before = |older: &FetchedBlock, block: &FetchedBlock| {
-        older.meta.max_time <= block.meta.min_time
-            && older.meta.resolution() == block.meta.resolution()
-            && labels(&older.meta) == labels(&block.meta)
+    let is_all_gone =
+        || gone(previous, backup, bucket).iter().filter(|id| bucket.block(**id).is_none()).count() == saved.count();
+    let is_bucket_lost = first_written.map_or_else(is_all_gone, |time| time > previous.time);
+    let is_before = |older: &BlockMeta, meta: &BlockMeta| {
+        older.max_time <= meta.min_time && older.resolution() == meta.resolution() && labels(older) == labels(meta)
     };
-    let compactors = farview_block::compactors::reports(live).await?;
     let now = live.now();
-    let is_lost = |block: &&FetchedBlock| {
-        !may_have_expired(block, &compactors, now - previous.time, now)
-            || remaining.iter().any(|older| is_before(older, block))
+    let is_lost = |meta: &&BlockMeta| {
+        is_bucket_lost
+            || !may_have_expired(meta, &compactors, now - previous.time, now)
+            || !is_rollup(meta) && remaining.iter().any(|older| is_before(&older.meta, meta))
     };
-    times.extend((is_bucket_lost || lost.iter().any(is_lost)).then_some(previous.time));
-    Ok(times)
+    all.insert(previous.time, lost.iter().map(|block| &*block.meta).filter(is_lost).map(|meta| meta.ulid).collect());
+    all.retain(|_, ids| !ids.is_empty());
+    Ok(all)
 }

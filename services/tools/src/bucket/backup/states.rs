@@ -38,10 +38,10 @@ pub(in crate::bucket) struct State {
     /// The blocks that were marked for deletion, and have samples from the [`Self::open_windows`] of the previous state.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(in crate::bucket) for_earlier_states: BTreeSet<BlockId>,
-    /// The times of the recent states of which the bucket has lost blocks, and has not got them back.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(in crate::bucket) lost_states: BTreeSet<i64>,
-    /// The only one of these that earlier versions record.
+    /// The blocks that the bucket has lost and not got back, by the time of the last state with them. An empty set stands for any block.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(in crate::bucket) lost_blocks: BTreeMap<i64, BTreeSet<BlockId>>,
+    /// The only one of these times that earlier versions record.
     #[serde(default, skip_serializing)]
     lost_state: Option<i64>,
     /// Those of the blocks that the bucket lacks, because they were made from [lost segments](super::journals::lost).
@@ -59,7 +59,7 @@ fn key(time: i64) -> String {
     format!("{FOLDER}/{time}.json")
 }
 
-/// Describes one of the [`State::lost_states`].
+/// Describes the [`State::lost_blocks`] of one time.
 pub(in crate::bucket) fn describe_loss(time: i64) -> String {
     let key = key(time);
     let time = rfc3339(time);
@@ -82,7 +82,7 @@ impl State {
             own_journals: BTreeSet::new(),
             open_windows: None,
             for_earlier_states: BTreeSet::new(),
-            lost_states: BTreeSet::new(),
+            lost_blocks: BTreeMap::new(),
             lost_state: None,
             unrestored: BTreeSet::new(),
         }
@@ -130,7 +130,7 @@ impl States {
         let mut state = state.with_context(|| {
             format!("{key} in the backup is damaged or of a later version; remove it, or update Farview")
         })?;
-        state.lost_states.extend(state.lost_state.take());
+        state.lost_blocks.extend(state.lost_state.take().map(|time| (time, BTreeSet::new())));
         Ok(state)
     }
 

@@ -430,7 +430,7 @@ async fn the_loss_in_a_state_of_an_earlier_version_is_read() {
     let backup = journal(&saved, &[], &[], "").await;
     let state = r#"{"version":1,"time":9,"blocks":[],"deletions":[],"lost_state":5}"#;
     backup.put("farview/backups/9.json", state.into()).await.unwrap();
-    assert_eq!(States::list(&backup).await.unwrap().newest().await.unwrap().lost_states, [5].into());
+    assert_eq!(States::list(&backup).await.unwrap().newest().await.unwrap().lost_blocks, [(5, BTreeSet::new())].into());
 }
 
 #[tokio::test]

@@ -34,6 +34,8 @@ struct Item<'a> {
     deletions: BTreeSet<BlockId>,
     filters: Filters,
     rewrites: usize,
+    /// See [`Description::lacks_expired`].
+    lacks_expired: bool,
 }
 
 impl<'a> Item<'a> {
@@ -42,8 +44,11 @@ impl<'a> Item<'a> {
         let mut deletions = Provenance::of(meta).deletions;
         // The compactor applies an open deletion to the restored blocks too.
         deletions.retain(|id| target.deletions.requests.iter().all(|request| request.id != *id));
-        let sources = Description::of(meta).map_or_else(|| sources(meta).iter().copied().collect(), |one| one.sources);
-        Self { kind, block, sources, deletions, filters: Filters::of(meta), rewrites: former_sources(meta).count() }
+        let description = Description::of(meta);
+        let lacks_expired = description.as_ref().is_some_and(|one| one.lacks_expired);
+        let sources = description.map_or_else(|| sources(meta).iter().copied().collect(), |one| one.sources);
+        let rewrites = former_sources(meta).count();
+        Self { kind, block, sources, deletions, filters: Filters::of(meta), rewrites, lacks_expired }
     }
 
     fn id(&self) -> BlockId {
@@ -65,6 +70,7 @@ impl<'a> Item<'a> {
         !self.deletions.is_subset(&other.deletions)
             || self.filters.remove_more(&other.filters, &[])
             || self.rewrites > other.rewrites
+            || self.lacks_expired && other.kind == BlockKind::Rollup && !other.lacks_expired
     }
 
     /// Returns whether it has lost series that the related block `saved` has.
@@ -121,7 +127,10 @@ impl<'a> Plan<'a> {
             target.described().filter(|(entry, block)| entry.state != BlockState::Tombstone && is_usable(block));
         let existing = existing.map(|(entry, block)| Item::new(entry.kind, block, target));
         let (reduced, mut whole): (Vec<Item<'_>>, Vec<_>) = existing.partition(|item| {
-            let is_changed = !item.deletions.is_empty() || item.filters != Filters::default() || item.rewrites > 0;
+            let is_changed = !item.deletions.is_empty()
+                || item.filters != Filters::default()
+                || item.rewrites > 0
+                || item.lacks_expired;
             is_changed && !ids.contains(&item.id()) && wanted.iter().any(|saved| item.is_reduced_from(saved))
         });
         whole.retain(|item| item.block.marked_at().is_none());

@@ -129,6 +129,9 @@ pub struct Description {
     /// Whether totals with expired series were taken over after a deletion, so that they may include deleted series too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_have_deleted: bool,
+    /// Whether a retention by metric had removed series from these blocks. That happens if the first roll-up of their time is lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_expired: bool,
     /// Their external labels and times.
     pub streams: Vec<Stream>,
 }
@@ -166,6 +169,7 @@ impl Description {
         self.margin.retain(|id| !self.sources.contains(id));
         self.edits.extend(&other.edits);
         self.may_have_deleted |= other.may_have_deleted;
+        self.lacks_expired |= other.lacks_expired;
         other.streams.iter().for_each(|stream| self.add_times(&stream.labels, stream.ranges()));
     }
 
@@ -182,7 +186,7 @@ impl Description {
     }
 
     /// Returns whether these blocks have all its sources.
-    pub(super) fn is_within<'a>(&self, blocks: impl Iterator<Item = &'a BlockMeta>) -> bool {
+    pub fn is_within<'a>(&self, blocks: impl Iterator<Item = &'a BlockMeta>) -> bool {
         have_sources(blocks, &self.sources)
     }
 

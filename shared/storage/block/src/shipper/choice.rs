@@ -42,6 +42,7 @@ impl Holdings {
     pub(super) fn add(&mut self, meta: Arc<BlockMeta>) {
         self.known.insert(meta.ulid);
         self.known.extend(&*meta.compaction.sources);
+        self.known.extend(crate::lineage::former_sources(&meta));
         self.blocks.push(meta);
     }
 

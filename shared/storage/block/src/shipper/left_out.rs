@@ -27,6 +27,8 @@ pub enum Reason {
     Deleted,
     /// Prometheus wrote and deleted blocks while no shipper ran. Their IDs are unknown.
     Gap,
+    /// It was uploaded, and the bucket no longer has it.
+    Vanished,
 }
 
 impl fmt::Display for LeftOut {
@@ -47,6 +49,9 @@ impl fmt::Display for LeftOut {
             ),
             Reason::Deleted => f.write_str(
                 "Prometheus deleted it first; give Prometheus a retention that outlasts outages of the bucket",
+            ),
+            Reason::Vanished => f.write_str(
+                "the bucket has lost it since its upload; restore a backup, or else remove thanos.shipper.json from the data folder and restart the sidecar",
             ),
             Reason::Gap => f.write_str(
                 "Prometheus deleted them while the sidecar was stopped; give Prometheus a retention that outlasts outages of the sidecar",
