@@ -818,3 +818,18 @@ async fn a_store_tells_a_new_query_service_of_the_times_that_it_leaves_to_others
     assert_ne!(query.query(&total("2h"), &[("partial_response", "false")]).await.unwrap().status, 200);
     assert!(start(dir, "query", &flags).await.query(&total("2h"), &[]).await.unwrap().is_complete());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_of_all_series_is_warned_if_the_frontend_of_thanos_has_chosen_a_tenant() {
+    let dir = tempfile::tempdir().unwrap();
+    let token = "a-token-that-is-long-enough";
+    let access = dir.path().join("access.yml");
+    std::fs::write(&access, format!("users: [{{name: all, token: {token}, query_all: true}}]")).unwrap();
+    let query = start(dir.path(), "query", &[format!("--farview.access-file={}", access.display())]).await;
+    for (agent, is_warned) in [("Go-http-client/1.1", true), ("Grafana/12.0.0", false)] {
+        let request = http().get(format!("{}/api/v1/query?query=1", query.url())).bearer_auth(token);
+        let request = request.header("THANOS-TENANT", "default-tenant").header("User-Agent", agent);
+        let answer = request.send().await.unwrap().text().await.unwrap();
+        assert_eq!(answer.contains("the query frontend of Thanos"), is_warned, "{answer}");
+    }
+}

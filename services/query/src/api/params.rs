@@ -98,6 +98,19 @@ impl Params {
         ))
     }
 
+    /// Returns a warning for a user of all tenants whose request has probably got its tenant from the frontend of Thanos. That sends the
+    /// default tenant and the default user agent of Go.
+    pub(crate) fn frontend_warning(&self) -> Option<String> {
+        let header = |name: &str| self.headers.get(name).and_then(|value| value.to_str().ok());
+        let is_from_frontend = header("THANOS-TENANT").is_some_and(|named| named == "default-tenant")
+            && header("user-agent").is_some_and(|agent| agent.starts_with("Go-http-client/"));
+        self.grant.as_ref().filter(|grant| grant.allows("*") && is_from_frontend)?;
+        Some(String::from(
+            "this answer has only the series of the tenant that the header THANOS-TENANT names; the query frontend of Thanos sets \
+             that header itself, so replace it with that of Farview to read all series",
+        ))
+    }
+
     /// Returns a parameter. An empty one counts as missing.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.pairs.iter().find(|(n, value)| n == name && !value.is_empty()).map(|(_, value)| value.as_str())

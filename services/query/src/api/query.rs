@@ -216,6 +216,7 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, resolutions:
         notes.infos.push(format!("functions such as rate need a range of at least {least} for these data"));
     }
     notes.infos.extend(params.tenant_info(&api.settings));
+    notes.warnings.extend(params.frontend_warning());
     if truncate(&mut value, limit) {
         notes.warnings.push("results truncated due to limit".to_owned());
     }

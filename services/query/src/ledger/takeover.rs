@@ -37,13 +37,20 @@ pub(super) fn is_served(volume: &Inherited, bucket_id: u64, endpoints: &[&Endpoi
     let is_similar =
         |set: &Labels| set.iter().any(|(name, value)| volume.label_sets.iter().any(|own| own.get(name) == Some(value)));
     let is_recent = unix_millis(now) - since < Inherited::THANOS_SYNC;
+    // A bucket can have several addresses, and so several IDs. One that Thanos has stopped to use lacks the last block.
+    let last = volume.last_times.iter().copied().max().unwrap_or(volume.times.maxt);
+    let has_last_block = |store: &&&EndpointInfo| {
+        store.store.iter().flat_map(|api| &api.tsdbs).any(|stream| is_own(&stream.labels) && stream.range.maxt >= last)
+    };
+    let aliases = Vec::from_iter(endpoints.iter().filter(has_last_block).map(|store| store.bucket_id));
     let mut of_farview = Vec::new();
     let mut is_in_other = false;
     for &endpoint in endpoints {
         let sets = &endpoint.label_sets;
         match endpoint.role() {
             Role::Store if !endpoint.version.is_empty() => {
-                of_farview.extend((endpoint.bucket_id == bucket_id || sets.iter().any(is_own)).then_some(endpoint));
+                let is_alias = aliases.contains(&endpoint.bucket_id) && sets.iter().any(is_own);
+                of_farview.extend((endpoint.bucket_id == bucket_id || is_alias).then_some(endpoint));
             }
             // These say neither which bucket they serve, nor when they have listed it.
             Role::Store | Role::Query | Role::Other => {

@@ -634,6 +634,14 @@ fn a_volume_is_served_when_all_stores_for_recent_times_have_listed_the_bucket() 
         takeover::is_served(&volume, 0, &stores.each_ref(), now + Duration::from_mins(minutes))
     };
     assert!(!with_thanos("edge/1", 1) && with_thanos("edge/1", 20) && with_thanos("west", 1));
+    let at_other_address = |end| {
+        let mut store =
+            EndpointInfo { listed_until: START, version: "1".to_owned(), ..info("store", &["edge/0"], 0, end) };
+        let stream = farview_storeapi::TsdbInfo { labels: store.label_sets[0].clone(), range: TimeRange::new(0, end) };
+        store.store.as_mut().unwrap().tsdbs.push(stream);
+        takeover::is_served(&volume, 7, &[&store], now)
+    };
+    assert!(at_other_address(START + HOUR) && !at_other_address(START - DAY));
 }
 
 #[test]
