@@ -146,6 +146,17 @@ async fn manifests_with_rules_or_unknown_commands_are_not_simply_healthy() {
         ("PrometheusRule", "{groups: [{name: a, rules: [{alert: A, expr: up ==}]}]}", "PrometheusRule default/a"),
         ("HelmRelease", "{values: {image: farview}}", "The check is incomplete"),
         ("ThanosRuler", "{image: farview}", "The check is incomplete"),
+        ("ThanosQuery", "{image: farview}", "The check is incomplete"),
+        (
+            "Pod",
+            "{containers: [{image: farview, args: [query], lifecycle: {preStop: {exec: {command: [sh]}}}}]}",
+            "The check is incomplete",
+        ),
+        (
+            "Pod",
+            "{containers: [{image: farview, args: [receive, --receive.hashrings-file=/h, --receive.split-tenant-label-name=a]}]}",
+            "A router does not accept `--receive.split-tenant-label-name`",
+        ),
         ("Application", "{source: {chart: thanos}}", "The check is incomplete"),
         ("ConfigMap", "{}", "The check is incomplete"),
         (

@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The flags with an address to listen on.
 const LISTENERS: [&str; 3] = ["http-address", "grpc-address", "remote-write.address"];
 /// The kinds of objects from which another program makes the pods.
-const UNRENDERED: [&str; 7] =
-    ["ThanosRuler", "HelmRelease", "HelmChart", "Application", "ApplicationSet", "Kustomization", "Component"];
+const UNRENDERED: [&str; 6] =
+    ["HelmRelease", "HelmChart", "Application", "ApplicationSet", "Kustomization", "Component"];
 /// The fields of `spec.thanos` from which the Prometheus Operator makes flags, each with its flag.
 const OPERATED_FLAGS: [(&str, &str); 6] = [
     ("getConfigInterval", "prometheus.get_config_interval"),
@@ -29,7 +29,9 @@ const OPERATED_FLAGS: [(&str, &str); 6] = [
 ];
 /// The commands that start no service, apart from `tools`.
 const TOOLS: [&str; 2] = ["doctor", "promql"];
-const PROBES: [&str; 3] = ["startupProbe", "readinessProbe", "livenessProbe"];
+/// The probes and hooks of a container.
+const HANDLERS: [&str; 5] =
+    ["/startupProbe", "/readinessProbe", "/livenessProbe", "/lifecycle/postStart", "/lifecycle/preStop"];
 
 /// A container of Farview.
 pub(super) struct Container<'a> {
@@ -64,7 +66,7 @@ pub(super) fn check_others<S: Services>(manifests: &Manifests, has_containers: b
         let command = words.iter().find(|word| !word.starts_with('-')).map_or("", String::as_str);
         let is_service = S::flags(command, &[], &BTreeMap::new()).is_some();
         match is_ours(&program) {
-            true if PROBES.iter().any(|probe| runs_other_program(&container[probe])) => true,
+            true if HANDLERS.iter().filter_map(|path| container.pointer(path)).any(runs_other_program) => true,
             true if command == "tools" => !S::is_tool(&words),
             true => !is_service && !TOOLS.contains(&command),
             // It may be a shell, or a copy of the image under another name.
@@ -73,7 +75,8 @@ pub(super) fn check_others<S: Services>(manifests: &Manifests, has_containers: b
     };
     let has_unknown = |pod: &Pod<'_>| pod.containers().chain(items(&pod.spec["initContainers"])).any(is_unknown);
     let workloads = manifests.pods().into_iter().filter(has_unknown).map(|pod| pod.workload);
-    let unrendered = UNRENDERED.iter().flat_map(|kind| manifests.of_kind(kind)).map(name);
+    let unrendered = UNRENDERED.iter().flat_map(|kind| manifests.of_kind(kind));
+    let unrendered = unrendered.chain(manifests.of_thanos_operators()).map(name);
     let mut unknown = BTreeSet::from_iter(unrendered.chain(workloads).map(|object| format!("the command of {object}")));
     if unknown.is_empty() && !has_containers && manifests.of_kind("PrometheusRule").next().is_none() {
         unknown.extend(manifests.first().map(|object| format!("{}, which no container of Farview uses", name(object))));
@@ -81,9 +84,9 @@ pub(super) fn check_others<S: Services>(manifests: &Manifests, has_containers: b
     file.unknown.extend(unknown.iter().map(|subject| format!("{subject}: {}", super::UNKNOWN_FORMAT)));
 }
 
-/// Returns whether a probe runs a program that the image does not have, such as a shell.
-fn runs_other_program(probe: &Value) -> bool {
-    items(&probe["exec"]["command"]).first().is_some_and(|program| !is_ours(&text(program)))
+/// Returns whether a probe or a hook runs a program that the image does not have, such as a shell.
+fn runs_other_program(handler: &Value) -> bool {
+    items(&handler["exec"]["command"]).first().is_some_and(|program| !is_ours(&text(program)))
 }
 
 fn is_ours(name: &str) -> bool {

@@ -53,7 +53,9 @@ pub(super) fn namespace(object: &Value) -> &str {
 
 impl Manifests {
     pub(super) fn add(&mut self, mut object: Value) {
-        match object.get_mut("items").map(Value::take) {
+        // A template of OpenShift is a list too.
+        let key = if object["kind"] == "Template" { "objects" } else { "items" };
+        match object.get_mut(key).map(Value::take) {
             Some(Value::Array(objects)) => objects.into_iter().for_each(|object| self.add(object)),
             _ => self.0.push(object),
         }
@@ -65,6 +67,16 @@ impl Manifests {
 
     pub(super) fn of_kind(&self, kind: &str) -> impl Iterator<Item = &Value> {
         self.0.iter().filter(move |object| object["kind"] == kind)
+    }
+
+    /// Returns the objects of the operators for Thanos.
+    pub(super) fn of_thanos_operators(&self) -> impl Iterator<Item = &Value> {
+        self.0.iter().filter(|object| {
+            text(&object["kind"]).starts_with("Thanos")
+                || ["monitoring.thanos.io/", "monitoring.banzaicloud.io/"]
+                    .iter()
+                    .any(|group| text(&object["apiVersion"]).starts_with(group))
+        })
     }
 
     /// Returns the first pods of each workload.

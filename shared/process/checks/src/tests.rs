@@ -263,3 +263,23 @@ fn a_folder_at_another_path_is_the_same_bucket_only_if_it_has_recent_blocks() {
         assert_eq!(is_found("blocks-unserved", services), is_unserved);
     }
 }
+
+#[test]
+fn servers_of_one_place_with_the_same_targets_are_found_although_they_differ_in_several_labels() {
+    let server = |id: &str, pairs: &[(&str, &str)]| {
+        let labels = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        let prometheus = Prometheus { id: id.to_owned(), labels, targets: vec![1, 2, 3], ..Prometheus::default() };
+        Service { id: id.to_owned(), prometheus: Some(Ok(prometheus)), ..service("sidecar") }
+    };
+    let first = [("cluster", "a"), ("zone", "1"), ("pod_replica", "0")];
+    for (second, is_twice) in [
+        (&[("cluster", "a"), ("zone", "1"), ("pod_replica", "0"), ("region", "eu")][..], true),
+        (&[("cluster", "a"), ("zone", "2"), ("pod_replica", "1")], true),
+        (&[("cluster", "b"), ("zone", "1"), ("pod_replica", "1")], false),
+        // The check of replica labels reports this.
+        (&[("cluster", "a"), ("zone", "1"), ("pod_replica", "1")], false),
+    ] {
+        let servers = vec![server("first", &first), server("second", second)];
+        assert_eq!(is_found("targets-arrive-twice", servers), is_twice, "{second:?}");
+    }
+}

@@ -1,5 +1,6 @@
 //! Targets whose series arrive through a sidecar and through a receiver, or from two senders or servers.
 
+use super::unknown_replica::PLACES;
 use crate::Severity::{Critical, Warning};
 use crate::finding::labels;
 use crate::installation::{REPLICAS_FROM, Server, common_targets, replica_labels, without};
@@ -20,10 +21,11 @@ fn of_senders<'a>(receivers: &[&'a Service], ignored: &BTreeSet<&str>) -> BTreeM
     let mut found = BTreeMap::new();
     for receiver in receivers {
         for (hash, pushed) in &receiver.pushed_targets {
-            // Tenants may have targets with the same names, but hardly the same cluster too.
-            let is_tenant =
-                |name: &str| name == receiver.flag("receive.tenant-label-name") && pushed.contains_key("cluster");
-            let is_candidate = |name: &str| (names_sender(name) || is_tenant(name)) && !ignored.contains(name);
+            // Tenants and groups of receivers may have targets with the same names, but hardly the same cluster too.
+            let own = receiver.flag("label").split(',').filter_map(|pair| Some(pair.split_once('=')?.0));
+            let own = own.filter(|name| !PLACES.contains(name)).chain([receiver.flag("receive.tenant-label-name")]);
+            let is_of_receiver = |name: &str| own.clone().any(|own| own == name) && pushed.contains_key("cluster");
+            let is_candidate = |name: &str| (names_sender(name) || is_of_receiver(name)) && !ignored.contains(name);
             for (name, value) in pushed.iter().filter(|(name, _)| is_candidate(name)) {
                 let mut rest = without(pushed, ignored);
                 rest.remove(name);
@@ -36,20 +38,29 @@ fn of_senders<'a>(receivers: &[&'a Service], ignored: &BTreeSet<&str>) -> BTreeM
     found
 }
 
-/// Returns the finding for two servers of one place that have some targets in common. If they have most, they look like replicas.
+/// Returns the finding for two servers of one place that have some targets in common. If they have most and differ in one label,
+/// they look like replicas.
 fn of_servers(first: Server<'_>, second: Server<'_>, ignored: &BTreeSet<&str>) -> Option<Finding> {
     let [own, other] = [first, second].map(|(_, server)| without(&server.labels, ignored));
-    let is_equal = |name: &String| names_sender(name) || own.get(name) == other.get(name);
+    let is_same = |name: &str| own.get(name).is_some_and(|value| other.get(name) == Some(value));
+    let is_equal = |name: &String| {
+        let tells_no_place = names_sender(name) || name.contains("replica") || name == "zone" && is_same("cluster");
+        tells_no_place || is_same(name) || !own.contains_key(name) || !other.contains_key(name)
+    };
     // Without another label, the names of the servers may be those of their clusters.
-    let has_place = own.keys().any(|name| !names_sender(name));
+    let has_place = own.keys().any(|name| !names_sender(name) && !name.contains("replica") && is_same(name));
     let is_one_place = has_place && own != other && own.keys().chain(other.keys()).all(is_equal);
-    let has_some = || common_targets(first.1, second.1).is_some_and(|share| share > 0.0 && share < REPLICAS_FROM);
+    let differing = Vec::from_iter(own.keys().filter(|name| !is_same(name)));
+    let may_be_replicas = own.keys().eq(other.keys()) && differing.len() == 1 && differing[0] != "zone";
+    let is_reported = |share: f64| share > 0.0 && (share < REPLICAS_FROM || !may_be_replicas);
+    let has_some = || common_targets(first.1, second.1).is_some_and(is_reported);
     (is_one_place && has_some()).then(|| {
         let finding = Finding::new(
             Warning,
             format!("The servers {} and {} have targets with the same job and instance.", labels(&own), labels(&other)),
             "If these are the same targets, sums and counts over both servers are twice as high.",
-            "Scrape each target with one of the servers. If the targets differ, give their jobs different names.",
+            "Scrape each target with one of the servers, or name each label in which replicas differ in `--query.replica-label`. If the \
+             targets differ, give their jobs different names.",
         );
         finding.at(first.0)
     })

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) const CHECK: Check = Check { id: "replica-label-unknown", run };
 
 /// Labels for places. Servers in different places may have targets with the same names.
-const PLACES: [&str; 12] = [
+pub(super) const PLACES: [&str; 12] = [
     "cluster",
     "datacenter",
     "dc",
