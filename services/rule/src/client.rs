@@ -287,6 +287,7 @@ impl Client {
         };
         answer.missing.retain(|input| !input.is_of_replica(&self.ruler) && !is_own(input));
         self.silent_agents.add(std::mem::take(&mut answer.silent_agents));
+        self.late_backlogs.has_answer.notify_one();
         if let Some(text) = answer.expiry().filter(|_| query.kind != "restore") {
             if self.expiry_notice().is_none() {
                 tracing::warn!(warning = text, "a rule reads further back than the retention");

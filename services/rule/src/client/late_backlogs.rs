@@ -5,6 +5,7 @@ use crate::clock::now;
 use farview_model::TimeRange;
 use parking_lot::Mutex;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::sleep;
 
 /// The name of a recorded metric that no rule reads or writes. For others, the notice has later times too.
@@ -27,12 +28,16 @@ struct State {
 }
 
 #[derive(Default)]
-pub(crate) struct LateBacklogs(Mutex<State>);
+pub(crate) struct LateBacklogs {
+    state: Mutex<State>,
+    /// Tells that a query has got an answer. The query service of `farview all` must not be called while the process is being built.
+    pub(super) has_answer: Notify,
+}
 
 impl LateBacklogs {
     /// Records the times from the last scrape before some backlogs until the last arrival, unless that is known.
     fn add(&self, times: TimeRange, now: i64) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if times.maxt > state.arrived {
             state.arrived = times.maxt;
             state.news.retain(|(learned, _)| now - learned < MAX_AGE);
@@ -43,11 +48,12 @@ impl LateBacklogs {
     /// Returns the last scrape before the backlogs that have begun or finished to arrive at these times, in ms.
     pub(crate) fn since(&self, arrival: TimeRange) -> Option<i64> {
         let is_due = |learned: i64| arrival.contains(learned) || arrival.contains(learned + COMPLETE_AFTER);
-        self.0.lock().news.iter().filter(|(learned, _)| is_due(*learned)).map(|(_, since)| *since).min()
+        self.state.lock().news.iter().filter(|(learned, _)| is_due(*learned)).map(|(_, since)| *since).min()
     }
 
     /// Asks again and again. Does not return.
     pub(crate) async fn watch(&self, client: &Client) {
+        self.has_answer.notified().await;
         let mut answered = now() - MAX_AGE;
         loop {
             let asked = now();
