@@ -295,7 +295,7 @@ async fn restore_after_a_wrong_retention_and_a_further_backup() {
     terminal.run(EXPIRE_RAW_DATA).await;
     let backup =
         "farview tools bucket backup --objstore.config-file=bucket.yml --objstore-backup.config-file=backup.yml";
-    terminal.run(backup).await;
+    terminal.run(&format!("{backup}\n# the bucket has lost blocks …\n# (exit code 1)")).await;
     terminal.start().await;
     terminal.follow("backup.md", "A wrong retention").await;
     let raw = "query=logins&time=1767312000&max_source_resolution=0s";

@@ -489,3 +489,19 @@ async fn a_restore_replaces_a_roll_up_that_was_made_again_without_the_expired_se
     assert_constant(&cost(&site, "5m").await, 3.0);
     assert!(tools(&site.bucket, &["bucket", "backup", &backup]).await.0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_that_expires_during_a_deletion_is_no_loss_and_a_restore_names_that_deletion() {
+    let site = Site::new();
+    upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0), ("other", "b", 1.0)]);
+    let backup = format!("--objstore-backup.config={}", folder_bucket(&site.dir.path().join("backup")));
+    let (_, said) = tools(&site.bucket, &["bucket", "backup", &backup]).await;
+    let state = format!("--state={}", said.lines().find_map(|line| line.strip_prefix("state: ")).unwrap());
+    delete_series(&site, &["--match={pod='a'}", "--grace=0s"]).await;
+    assert!(tools(&site.bucket, &["bucket", "backup", &backup]).await.0);
+    site.compact(&[EXPIRE[0], "--delete-delay=0s"]).await;
+    let (is_done, said) = tools(&site.bucket, &["bucket", "backup", &backup]).await;
+    assert!(is_done, "{said}");
+    let (_, said) = tools(&Site::new().bucket, &["bucket", "restore", &backup, &state]).await;
+    assert!(said.contains("the later deletion"), "{said}");
+}

@@ -121,6 +121,9 @@ pub(crate) struct Backup {
     /// Time for which --delete keeps a state after the next one. Accidents must be noticed within this time.
     #[arg(long = "keep", default_value = "14d")]
     keep: PromDuration,
+    /// The --delete-delay of a compactor that is not Farview's, or does not run all the time. Blocks that vanish sooner count as lost.
+    #[arg(long = "delete-delay", default_value = "48h")]
+    delete_delay: PromDuration,
 }
 
 impl Flags for Backup {
@@ -228,12 +231,13 @@ impl Tool for Backup {
         state.for_earlier_states = for_earlier_states;
         state.own_journals = own_journals;
         state.open_windows = Some(journals.iter().flat_map(|copy| &copy.open_windows).copied().collect());
-        state.lost_blocks = lost_blocks(&states, &previous, &before, (&bucket, &source)).await?;
-        state.lost_blocks.retain(|time, _| *time >= previous.time - self.keep.as_millis());
+        state.lost_blocks =
+            lost_blocks(&states, &previous, &before, (&bucket, &source), self.delete_delay.as_millis()).await?;
         problems.extend(state.lost_blocks.keys().copied().map(states::describe_loss));
         for (copy, folder) in journals.iter().zip([String::new(), format!("{}/", Buckets::OTHER_JOURNALS)]) {
             state.journal_ends.extend(copy.ends.iter().map(|key| format!("{folder}{key}")));
         }
+        let first_loss = state.lost_blocks.keys().next().copied().unwrap_or(i64::MAX);
         let time = states.add(state).await?;
         writeln!(out, "state: {}", rfc3339(time))?;
         if are_blocks_complete && journals.iter().all(|copy| copy.report.problems.is_empty()) {
@@ -241,7 +245,9 @@ impl Tool for Backup {
                 copy.delete_obsolete().await?;
             }
             if self.delete {
-                problems.extend(delete_old(&backup, &states, time - self.keep.as_millis(), out).await?);
+                // The state before a loss may have the last copy of those blocks.
+                let since = first_loss.min(time - self.keep.as_millis());
+                problems.extend(delete_old(&backup, &states, since, out).await?);
             }
         }
         problems.iter().try_for_each(|problem| writeln!(out, "{problem}"))?;

@@ -19,7 +19,7 @@ use farview_model::time::{rfc3339, rfc3339_seconds};
 use farview_objstore::{Bucket, BucketConfig, Purpose};
 use farview_telemetry::logs::LogFlags;
 use plan::Plan;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 /// Time in which a restored deletion can be cancelled, in ms.
@@ -99,9 +99,16 @@ impl Tool for Restore {
         if self.ids.is_empty() {
             plan.keep_expired(state.time, range, &target);
         }
-        let lost = state.lost_blocks.keys().filter(|time| states.times.contains(time) && self.state.is_none());
-        let lost = Vec::from_iter(lost.copied().map(super::backup::states::describe_loss));
-        plan.problems.extend(lost.iter().cloned());
+        let is_open = |(time, ids): &(&i64, &BTreeSet<BlockId>)| {
+            states.times.contains(time) && (ids.is_empty() || ids.iter().any(|id| target.block(*id).is_none()))
+        };
+        let lost = state.lost_blocks.iter().filter(is_open).filter(|_| self.state.is_none());
+        let lost = Vec::from_iter(lost.map(|(time, _)| super::backup::states::describe_loss(*time)));
+        // A preview is the way to find the right state.
+        match self.dry_run {
+            true => lost.iter().try_for_each(|loss| writeln!(out, "{loss}"))?,
+            false => plan.problems.extend(lost.iter().cloned()),
+        }
         let added = plan.added().filter_map(|block| Some((saved.get(block.meta.ulid)?.kind, block))).collect();
         for (id, fault) in find_faults(&backup, added).await {
             if !self.ids.is_empty() {
@@ -128,6 +135,17 @@ impl Tool for Restore {
         let adds_journal = journals.iter().any(JournalCopy::is_needed);
         let adds_samples = |range| adds_journal || plan.may_add_samples(range);
         let finished = deletions::read(&bucket, FINISHED, &[]).await?.requests;
+        // A new bucket does not know the deletions that later states have seen.
+        for request in states.deletions_after(&state).await {
+            let is_known = finished.iter().chain(&target.deletions.requests).any(|known| known.id == request.id);
+            if !is_known && adds_samples(request.deletion.range) {
+                writeln!(
+                    out,
+                    "the later deletion {} is undone; if it was intended, delete those series again",
+                    request.id
+                )?;
+            }
+        }
         for request in finished.iter().filter(|one| !one.is_cancelled && plan.may_undo(one)) {
             let id = request.id;
             writeln!(out, "the finished deletion {id} may be undone; if it was intended, delete those series again")?;
@@ -153,7 +171,7 @@ impl Tool for Restore {
         if !self.dry_run {
             let failures = apply(&plan, Mirror { from: &backup, to: &bucket }, &target, out).await?;
             if failures.is_empty() && lost.is_empty() && self.ids.is_empty() && range == TimeRange::ALL {
-                Restored { state: state.time, finished: bucket.now() }.write(&bucket).await?;
+                Restored { finished: bucket.now() }.write(&bucket).await?;
             }
             problems.extend(failures);
         }

@@ -6,12 +6,10 @@ use serde::{Deserialize, Serialize};
 const KEY: &str = "farview/restored.json";
 const MAX_BYTES: u64 = 1 << 10;
 
-/// A restore that has finished. Times are in Unix ms.
+/// A restore that has finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restored {
-    /// The time of the state of the backup.
-    pub state: i64,
-    /// The time at which the bucket had all blocks of that state.
+    /// The time at which the bucket had all blocks of the backup, in Unix ms.
     pub finished: i64,
 }
 

@@ -306,7 +306,7 @@ impl Shipper {
         self.vanished.retain(|id, _| here.contains(id));
         let mut wanted = self.wanted(local.clone());
         shipped.backlog = wanted.len();
-        if self.review_uploads(&local, !self.is_reconciled || !wanted.is_empty()).await? {
+        if self.review_uploads(&local, labels, !self.is_reconciled || !wanted.is_empty()).await? {
             wanted = self.wanted(local);
             shipped.backlog = wanted.len();
         }

@@ -443,6 +443,19 @@ async fn all_uploads_to_another_bucket_are_repeated_at_once() {
         remove_from_bucket(&setup, lacking);
         assert_eq!(start().pass(&labels()).await.unwrap().uploaded, lacking);
     }
+
+    // The first two blocks are rewritten, and then merged.
+    let folder = setup.folder.path().join("blocks");
+    let mut merged = BlockMeta::read(&folder.join(ids[0].to_string())).unwrap();
+    merged.ulid = BlockId::generate();
+    merged.max_time = setup.local()[1].max_time;
+    merged.compaction.sources = vec![BlockId::generate(), BlockId::generate()].into();
+    merged.thanos.as_mut().unwrap().source = Source("compactor".to_owned());
+    let place = folder.join(merged.ulid.to_string());
+    std::fs::rename(folder.join(ids[0].to_string()), &place).unwrap();
+    std::fs::write(place.join("meta.json"), merged.to_json()).unwrap();
+    remove_from_bucket(&setup, &ids[1..2]);
+    assert!(start().pass(&labels()).await.unwrap().uploaded.is_empty());
 }
 
 #[tokio::test]
@@ -468,7 +481,7 @@ async fn lost_uploads_are_reported_until_a_restore_and_repeated_after_it() {
         assert_eq!(shipper.left_out().filter(|left| left.reason == LeftOutReason::Vanished).count(), older.len());
 
         let bucket = setup.bucket();
-        Restored { state: 0, finished: bucket.now() + 2_000 }.write(&bucket).await.unwrap();
+        Restored { finished: bucket.now() + 2_000 }.write(&bucket).await.unwrap();
         if restarts {
             shipper = start();
         }
@@ -477,7 +490,7 @@ async fn lost_uploads_are_reported_until_a_restore_and_repeated_after_it() {
 
         // The oldest block expires, and the restore is long ago.
         remove_from_bucket(&setup, &ids[..1]);
-        Restored { state: 0, finished: 1 }.write(&bucket).await.unwrap();
+        Restored { finished: 1 }.write(&bucket).await.unwrap();
         let mut shipper = start();
         assert!(shipper.pass(&labels()).await.unwrap().uploaded.is_empty() && shipper.left_out().next().is_none());
     }

@@ -12,11 +12,9 @@ use farview_block::rollups::Description;
 use farview_block::{BlockId, BlockKind, BlockMeta, BlockState, FetchedBlock, Holders, Inventory, is_filtered};
 use farview_config::PromDuration;
 use farview_facts::Service;
+use farview_model::TimeSet;
 use farview_objstore::Bucket;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The default of `--delete-delay`, in ms. It is assumed if no compactor of Farview runs.
-const DEFAULT_DELETE_DELAY: i64 = 48 * 3_600_000;
 
 /// Returns the blocks that are marked for deletion, and have the only copy of samples that were in a journal at the time of a state. The
 /// backup is about to drop its segments of these samples.
@@ -73,7 +71,7 @@ fn vanished<'a>(state: &State, backup: &'a Inventory, bucket: &Inventory) -> Vec
     absent.filter(|block| !is_replaced(&block.meta) && !tombstones.have_all(&block.meta, |_| true)).collect()
 }
 
-/// Returns whether a retention can have marked and deleted a block within the time `since_last_run`. Times are in ms.
+/// Returns whether one of these compactors can have marked and deleted a block within the time `since_last_run`. Times are in ms.
 fn may_have_expired(meta: &BlockMeta, compactors: &[Service], since_last_run: i64, now: i64) -> bool {
     let flag = match meta.resolution() {
         _ if is_rollup(meta) => "retention.rollups",
@@ -86,15 +84,17 @@ fn may_have_expired(meta: &BlockMeta, compactors: &[Service], since_last_run: i6
         let has_file = compactor.explicit.iter().any(|flag| flag.starts_with("retention.config"));
         since_last_run >= millis("delete-delay") && (has_file || (1..now - meta.max_time).contains(&millis(flag)))
     };
-    if compactors.is_empty() { since_last_run >= DEFAULT_DELETE_DELAY } else { compactors.iter().any(explains) }
+    compactors.iter().any(explains)
 }
 
 /// Returns the next [`State::lost_blocks`]. A bucket that was lost has none of the blocks, or only those that a restore has written so far.
+/// `delete_delay` applies if no compactor of Farview runs, and is in ms.
 pub(super) async fn lost_blocks(
     states: &States,
     previous: &State,
     backup: &Inventory,
     (live, bucket): (&Bucket, &Inventory),
+    delete_delay: i64,
 ) -> anyhow::Result<BTreeMap<i64, BTreeSet<BlockId>>> {
     let mut all = BTreeMap::new();
     for (time, known) in previous.lost_blocks.iter().filter(|(time, _)| states.times.contains(time)) {
@@ -114,9 +114,16 @@ pub(super) async fn lost_blocks(
         older.max_time <= meta.min_time && older.resolution() == meta.resolution() && labels(older) == labels(meta)
     };
     let now = live.now();
+    let since_last_run = now - previous.time;
+    let is_explained = |meta: &BlockMeta| match compactors.is_empty() {
+        true => since_last_run >= delete_delay,
+        false => may_have_expired(meta, &compactors, since_last_run, now),
+    };
+    // A state has the old blocks of an open deletion, so no run has seen the marks of their successors.
+    let deleted = TimeSet::from_iter(previous.deletions().map(|request| request.deletion.range));
     let is_lost = |meta: &&BlockMeta| {
         is_bucket_lost
-            || !may_have_expired(meta, &compactors, now - previous.time, now)
+            || !is_explained(meta) && !deleted.overlaps(meta.range())
             || !is_rollup(meta) && remaining.iter().any(|older| is_before(&older.meta, meta))
     };
     all.insert(previous.time, lost.iter().map(|block| &*block.meta).filter(is_lost).map(|meta| meta.ulid).collect());

@@ -218,6 +218,17 @@ impl States {
         Ok(None)
     }
 
+    /// Returns the deletions that were open only in the states after `state`. A state that cannot be read must not prevent a restore.
+    pub(in crate::bucket) async fn deletions_after(&self, state: &State) -> Vec<Request> {
+        let mut found = BTreeMap::new();
+        for time in self.times.iter().filter(|time| **time > state.time) {
+            let later = self.read(*time).await;
+            found.extend(later.iter().flat_map(State::deletions).map(|request| (request.id, request)));
+        }
+        state.deletions().for_each(|request| drop(found.remove(&request.id)));
+        found.into_values().collect()
+    }
+
     /// Adds the newest state.
     pub(in crate::bucket) async fn add(&mut self, mut state: State) -> anyhow::Result<i64> {
         state.time = self.times.last().map_or(state.time, |last| state.time.max(last + 1));

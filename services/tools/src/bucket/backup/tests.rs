@@ -419,6 +419,8 @@ async fn a_second_loss_is_reported_after_the_first_one_is_restored() {
     assert!(!run::<Backup>(&live, &saved).await.0);
     std::fs::remove_dir_all(newer).unwrap();
     assert_eq!(run::<Backup>(&live, &saved).await.1.matches("restore --state=").count(), 2);
+    let deleting = flags(&live, &saved).into_iter().chain(["--delete", "--keep=0s"].map(str::to_owned));
+    assert!(!farview_config::parse::<Backup>(deleting).unwrap().run(&mut Vec::new()).await.unwrap());
     assert!(restore_first_state(&live, &saved).await);
     let (is_done, said) = run::<Backup>(&live, &saved).await;
     assert!(!is_done && said.matches("restore --state=").count() == 1, "{said}");
@@ -444,4 +446,12 @@ async fn the_blocks_of_different_states_are_no_duplicates() {
     assert!(run::<Backup>(&live, &saved).await.0);
     let (is_intact, said) = run::<Verify>(&saved, &live).await;
     assert!(is_intact && said.contains("2 blocks checked"), "{said}");
+}
+
+#[tokio::test]
+async fn another_compactor_may_have_deleted_the_oldest_block_after_its_delay() {
+    let [live, saved] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    std::fs::remove_dir_all(&saved_days(&live, &saved).await[0]).unwrap();
+    let flags = flags(&live, &saved).into_iter().chain(["--delete-delay=0s".to_owned()]);
+    assert!(farview_config::parse::<Backup>(flags).unwrap().run(&mut Vec::new()).await.unwrap());
 }

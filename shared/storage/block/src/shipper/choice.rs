@@ -3,8 +3,8 @@
 use super::ShipperConfig;
 use super::left_out::Reason;
 use crate::{BlockId, BlockMeta, Fetched, Source};
-use farview_model::Labels;
 use farview_model::time::BLOCK_DURATION;
+use farview_model::{Labels, TimeRange};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -49,6 +49,14 @@ impl Holdings {
     /// Returns whether the bucket has all samples of a block.
     pub(super) fn has(&self, meta: &BlockMeta) -> bool {
         is_covered(meta, &self.known)
+    }
+
+    /// Returns whether a compactor has made a block of the server with `labels` for these times. Its sources do not show the blocks that were
+    /// rewritten before, and these must not come back.
+    pub(super) fn has_compacted(&self, range: TimeRange, labels: &Labels) -> bool {
+        let mut compacted =
+            self.blocks.iter().filter(|other| other.thanos.as_ref().is_some_and(|own| own.source.rewrites()));
+        compacted.any(|other| is_of(other, labels) && other.range().intersect(range) == range)
     }
 
     /// Decides about a block of a server with the external labels `labels`.

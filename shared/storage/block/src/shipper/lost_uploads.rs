@@ -9,8 +9,9 @@
 //! The invariant: if the bucket lacks the newest uploads, these are repeated or reported. Older blocks may have expired, or been removed.
 
 use super::choice::Holdings;
-use super::{CLOCK_MARGIN, LeftOut, LeftOutReason, Local, Shipper};
+use super::{LeftOut, LeftOutReason, Local, Shipper};
 use crate::{BlockError, BlockId, BlockMeta, Restored};
+use farview_model::Labels;
 
 /// The time at which a [`Shipper`] repeats the uploads that the bucket lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +30,12 @@ impl Shipper {
     }
 
     /// Forgets the uploads that are to be repeated, and returns whether there are any. `is_due` asks for a look at the blocks of the bucket.
-    pub(super) async fn review_uploads(&mut self, local: &[Local], is_due: bool) -> Result<bool, BlockError> {
+    pub(super) async fn review_uploads(
+        &mut self,
+        local: &[Local],
+        labels: &Labels,
+        is_due: bool,
+    ) -> Result<bool, BlockError> {
         let Some(when) = self.repeats_uploads.filter(|_| is_due || !self.vanished.is_empty()) else { return Ok(false) };
         let uploaded = Vec::from_iter(local.iter().filter(|block| self.uploaded.contains(&block.meta.ulid)).cloned());
         let Some(newest) = uploaded.last().map(|block| block.meta.ulid) else { return Ok(false) };
@@ -45,26 +51,16 @@ impl Shipper {
         // A compactor may have put the blocks into others.
         self.is_reconciled = false;
         let holdings = Holdings::new(&self.look_up(&uploaded).await?, &self.config);
-        let last_held = uploaded.iter().rposition(|block| holdings.has(&block.meta));
+        let is_held = |meta: &BlockMeta| holdings.has(meta) || holdings.has_compacted(meta.range(), labels);
+        let last_held = uploaded.iter().rposition(|block| is_held(&block.meta));
         let reported = std::mem::take(&mut self.vanished);
         let count = self.uploaded.len();
-        for (at, Local { meta, .. }) in uploaded.iter().enumerate().filter(|(_, block)| !holdings.has(&block.meta)) {
-            let is_newest = Some(at) > last_held;
-            let written = meta.ulid.time();
-            let is_repeated = match restored.filter(|one| written <= one.finished) {
-                Some(restored) => is_newest || written >= restored.state - CLOCK_MARGIN,
-                None if when == RepeatUploads::AtOnce => true,
-                None => {
-                    if is_newest || reported.contains_key(&meta.ulid) {
-                        let left_out =
-                            LeftOut { block: meta.ulid, range: meta.range(), reason: LeftOutReason::Vanished };
-                        self.vanished.insert(meta.ulid, left_out);
-                    }
-                    false
-                }
-            };
-            if is_repeated {
+        for (at, Local { meta, .. }) in uploaded.iter().enumerate().filter(|(_, block)| !is_held(&block.meta)) {
+            if when == RepeatUploads::AtOnce || restored.is_some_and(|one| meta.ulid.time() <= one.finished) {
                 self.forget_upload(meta);
+            } else if Some(at) > last_held || reported.contains_key(&meta.ulid) {
+                let left_out = LeftOut { block: meta.ulid, range: meta.range(), reason: LeftOutReason::Vanished };
+                self.vanished.insert(meta.ulid, left_out);
             }
         }
         let new = self.vanished.values().filter(|one| !reported.contains_key(&one.block));
