@@ -199,7 +199,13 @@ async fn configurations_of_prometheus_are_compared_with_each_other() {
         stage.file(name, "global: {external_labels: {cluster: home}}");
     }
     stage.file("other.yml", "colour: blue");
+    stage.file("values.yaml", "{global: {imageRegistry: a}, query: {enabled: true}}");
+    stage.file("rules.tpl", "groups: []");
     let (found, text) = check(&[&stage.path().display().to_string(), "--verbose"]).await;
+    assert!(
+        text.contains("values.yaml: it is not in a format") && text.contains("rules.tpl: name this file"),
+        "{text}"
+    );
     assert!(found == ["labels-duplicate"] && text.contains("other.yml: it is not in a format"), "{text}");
 }
 
@@ -264,5 +270,25 @@ async fn label_values_that_thanos_changes_are_found() {
         let rules = format!("groups: [{{name: a, rules: [{{alert: A, expr: up, labels: {{page: {value}}}}}]}}]");
         let (found, text) = check(&[&stage.file("rules.yaml", rules)]).await;
         assert_eq!([found.len(), text.matches("label page").count()], [expected; 2], "{text}");
+    }
+}
+
+#[tokio::test]
+async fn mounted_rules_are_read_wherever_the_pattern_finds_them() {
+    let stage = Stage::new();
+    let rules = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: r, namespace: m}\ndata: {a.yaml: 'groups: [{name: a, rules: [{alert: A, expr: up ==}]}]'}";
+    for (pattern, place, volume, expected) in [
+        ("/r/*/*.yaml", "/r/one", "configMap: {name: r}", "a.yaml in ConfigMap r"),
+        ("/r/*/*.yaml", "/r", "configMap: {name: r, items: [{key: a.yaml, path: x/b.yaml}]}", "a.yaml in ConfigMap r"),
+        ("/r/*.yaml", "/r", "projected: {sources: [{configMap: {name: r}}]}", "a.yaml in ConfigMap r"),
+        ("/r/*.yml", "/r", "configMap: {name: r}", "no mounted file matches"),
+        ("/other/*.yaml", "/r", "configMap: {name: r}", "no mounted file matches"),
+    ] {
+        let args = format!("[rule, --query=query.test:9090, '--rule-file={pattern}']");
+        let container = format!("{{image: farview, args: {args}, volumeMounts: [{{name: v, mountPath: {place}}}]}}");
+        let pod =
+            format!("apiVersion: v1\nkind: Pod\nspec: {{containers: [{container}], volumes: [{{name: v, {volume}}}]}}");
+        let (_, said) = check(&[&stage.file("pod.yaml", format!("{pod}\n---\n{rules}")), "--verbose"]).await;
+        assert!(said.contains(expected), "{pattern} {volume}: {said}");
     }
 }

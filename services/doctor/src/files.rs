@@ -39,6 +39,8 @@ pub(crate) fn read<S: Services>(paths: &[PathBuf]) -> anyhow::Result<Report> {
     paths
         .iter()
         .try_for_each(|path| find(path, 0, &mut found).with_context(|| format!("cannot read {}", path.display())))?;
+    let (found, skipped): (Vec<_>, Vec<_>) =
+        found.into_iter().partition(|path| paths.contains(path) || has_known_ending(path));
     anyhow::ensure!(!found.is_empty(), "the folders have no files that end in .yml, .yaml or .json");
     for path in found {
         let name = if path == Path::new("-") { "standard input".to_owned() } else { path.display().to_string() };
@@ -57,6 +59,8 @@ pub(crate) fn read<S: Services>(paths: &[PathBuf]) -> anyhow::Result<Report> {
         }
         files.push(file);
     }
+    let skipped = skipped.iter().map(|path| format!("{}: name this file itself to check it", path.display()));
+    files[0].unknown.extend(skipped);
     // A command that fails in a pipe leaves an empty input.
     anyhow::ensure!(
         has_content,
@@ -71,7 +75,12 @@ pub(crate) fn read<S: Services>(paths: &[PathBuf]) -> anyhow::Result<Report> {
     Ok(Report { received: now, sent: now, services: services.collect() })
 }
 
-/// Adds a file, or the YAML and JSON files below a folder.
+fn has_known_ending(path: &Path) -> bool {
+    path.extension()
+        .is_some_and(|end| ["yml", "yaml", "json", "rules"].iter().any(|known| end.eq_ignore_ascii_case(known)))
+}
+
+/// Adds a file, or the files below a folder.
 fn find(path: &Path, depth: usize, found: &mut Vec<PathBuf>) -> std::io::Result<()> {
     if path.is_dir() && depth < MAX_DEPTH {
         let mut entries =
@@ -81,9 +90,7 @@ fn find(path: &Path, depth: usize, found: &mut Vec<PathBuf>) -> std::io::Result<
         entries.sort();
         return entries.iter().try_for_each(|entry| find(entry, depth + 1, found));
     }
-    let is_wanted =
-        depth == 0 || path.extension().is_some_and(|end| ["yml", "yaml", "json"].iter().any(|known| end == *known));
-    if is_wanted && !found.iter().any(|known| known == path) {
+    if !found.iter().any(|known| known == path) {
         found.push(path.to_owned());
     }
     Ok(())

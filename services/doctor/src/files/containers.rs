@@ -197,6 +197,9 @@ fn check_files<S: Services>(
                 service.invalid.push(format!("--{flag}={path}: the mounted object does not have this file"));
             }
             let volume = pod.volume_of(container, path).map(|(name, _)| name);
+            if flag == "rule-file" && found.as_ref().map_or(volume.is_none(), Vec::is_empty) {
+                service.unknown.push(format!("{}: no mounted file matches --rule-file={path}", pod.workload));
+            }
             let source = items(&pod.spec["volumes"]).iter().find(|one| one["name"].as_str() == volume.as_deref());
             reference = Some(
                 source.map_or(path.to_owned(), |one| format!("{} {}", pod.namespace, one["secret"]["secretName"])),

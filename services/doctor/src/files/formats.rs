@@ -38,6 +38,8 @@ pub(super) enum Format {
 
 const PROMETHEUS_KEYS: [&str; 7] =
     ["global", "scrape_configs", "scrape_config_files", "rule_files", "alerting", "storage", "remote_read"];
+/// The keys of `prometheus.yml` that other files have too.
+const OTHER_PROMETHEUS_KEYS: [&str; 4] = ["remote_write", "runtime", "tracing", "otlp"];
 const WEB_KEYS: [&str; 4] = ["tls_server_config", "http_server_config", "basic_auth_users", "rate_limit"];
 const RELABEL_KEYS: [&str; 5] = ["action", "source_labels", "regex", "target_label", "modulus"];
 const CACHE_TYPES: [&str; 4] = ["IN-MEMORY", "MEMCACHED", "REDIS", "DISK"];
@@ -51,6 +53,10 @@ impl Format {
         let is_cache = |kind: &String| {
             CACHE_TYPES.contains(&kind.as_str()) || farview_config::nearest(kind, CACHE_TYPES).is_some()
         };
+        // The values of Helm charts have a key `global` too.
+        let is_known = |key: &String| PROMETHEUS_KEYS.iter().chain(&OTHER_PROMETHEUS_KEYS).any(|known| known == key);
+        let has_no_other_key = content.as_object().is_some_and(|all| all.keys().all(is_known));
+        let is_prometheus = has(content, &["scrape_configs"]) || has(content, &PROMETHEUS_KEYS) && has_no_other_key;
         let formats = [
             (Self::Foreign, has(content, &["route", "receivers", "inhibit_rules", "tests"])),
             (Self::Tracing, kind.as_ref().is_some_and(|kind| TRACING_TYPES.contains(&kind.as_str()))),
@@ -58,7 +64,7 @@ impl Format {
             (Self::Tenants, has(content, &["write"]) || has(&content[0], &["hashring", "tenants", "endpoints"])),
             (Self::Cache, kind.as_ref().is_some_and(is_cache)),
             (Self::Bucket, kind.is_some()),
-            (Self::Prometheus, has(content, &PROMETHEUS_KEYS)),
+            (Self::Prometheus, is_prometheus),
             (Self::Rules, has(content, &["groups"])),
             (Self::Endpoints, has(content, &["endpoints"])),
             (Self::Web, has(content, &WEB_KEYS)),

@@ -105,8 +105,10 @@ impl Manifests {
 
     /// Returns the content of a ConfigMap or Secret by key.
     pub(super) fn data(&self, kind: &str, within: &str, name: &Value) -> Option<BTreeMap<String, String>> {
-        let object =
-            self.of_kind(kind).find(|object| object["metadata"]["name"] == *name && namespace(object) == within)?;
+        let named = || self.of_kind(kind).filter(|object| object["metadata"]["name"] == *name);
+        // An object without a namespace gets that of the command which applies it.
+        let may_be_beside = |object: &&Value| [namespace(object), within].contains(&"default");
+        let object = named().find(|object| namespace(object) == within).or_else(|| named().find(may_be_beside))?;
         let entries = |key: &str, is_encoded: bool| {
             object[key].as_object().into_iter().flatten().filter_map(move |(name, value)| {
                 let decode =
@@ -193,23 +195,56 @@ impl<'a> Pod<'a> {
 
     /// Returns the names and contents of the files at a path, in a folder or for a pattern. `None` if their object is not in the manifests.
     pub(super) fn files(&self, container: &Value, path: &str) -> Option<Vec<(String, String)>> {
-        let (name, within) = self.volume_of(container, path)?;
-        let volume = items(&self.spec["volumes"]).iter().find(|volume| volume["name"] == name)?;
-        let (kind, source, name) = match &volume["configMap"] {
-            Value::Null => ("Secret", &volume["secret"], &volume["secret"]["secretName"]),
-            source => ("ConfigMap", source, &source["name"]),
-        };
-        let pattern = within.to_string_lossy();
-        let renamed = items(&source["items"]);
-        let is_wanted = |file: &str| match pattern.split_once('*') {
-            Some((start, end)) => file.starts_with(start) && file.ends_with(end),
-            None => Path::new(file).starts_with(&*pattern),
-        };
-        let mut data = self.manifests.data(kind, self.namespace, name)?;
-        data.retain(|key, _| match renamed {
-            [] => is_wanted(key),
-            _ => renamed.iter().any(|item| item["key"] == *key && is_wanted(&text(&item["path"]))),
-        });
-        Some(data.into_iter().map(|(key, content)| (format!("{key} in {kind} {}", text(name)), content)).collect())
+        let path = Path::new(path);
+        let mounts =
+            items(&container["volumeMounts"]).iter().map(|mount| (PathBuf::from(text(&mount["mountPath"])), mount));
+        let mut mounts = Vec::from_iter(mounts.filter(|(place, _)| begin_alike(path, place)));
+        // A mount hides what those above it have there.
+        let innermost = mounts.iter().map(|(place, _)| place).filter(|place| path.starts_with(place)).max().cloned();
+        mounts.retain(|(place, _)| innermost.as_ref().is_none_or(|innermost| place.starts_with(innermost)));
+        let mut is_known = !mounts.is_empty();
+        let mut found = Vec::new();
+        for (place, mount) in mounts {
+            let volume = items(&self.spec["volumes"]).iter().find(|volume| volume["name"] == mount["name"])?;
+            let projected = items(&volume["projected"]["sources"]);
+            for source in if projected.is_empty() { std::slice::from_ref(volume) } else { projected } {
+                let files = self.files_of(source);
+                is_known &= files.is_some();
+                let is_wanted = |(within, _): &(PathBuf, _)| {
+                    let file = within.strip_prefix(text(&mount["subPath"])).map(|rest| place.join(rest));
+                    file.is_ok_and(|file| begin_alike(path, &file) && file.iter().count() >= path.iter().count())
+                };
+                found.extend(files.into_iter().flatten().filter(is_wanted).map(|(_, file)| file));
+            }
+        }
+        (is_known || !found.is_empty()).then_some(found)
     }
+
+    /// Returns the files of a volume, or of a source of a projected one: each with its path in the volume, its name and its content.
+    fn files_of(&self, source: &Value) -> Option<Vec<(PathBuf, (String, String))>> {
+        let (kind, source) = match &source["configMap"] {
+            Value::Null => ("Secret", &source["secret"]),
+            source => ("ConfigMap", source),
+        };
+        let name = source.get("secretName").or(source.get("name"))?;
+        let placed = |(key, content): (String, String)| {
+            let path = match items(&source["items"]) {
+                [] => key.clone(),
+                renamed => text(&renamed.iter().find(|item| item["key"] == *key)?["path"]),
+            };
+            Some((PathBuf::from(path), (format!("{key} in {kind} {}", text(name)), content)))
+        };
+        Some(self.manifests.data(kind, self.namespace, name)?.into_iter().filter_map(placed).collect())
+    }
+}
+
+/// Returns whether a pattern matches a path, as far as both go. Each name in the pattern may have one `*`.
+fn begin_alike(pattern: &Path, path: &Path) -> bool {
+    pattern.iter().zip(path).all(|(wanted, name)| {
+        let name = name.to_string_lossy();
+        match wanted.to_string_lossy().split_once('*') {
+            Some((start, end)) => name.starts_with(start) && name.ends_with(end),
+            None => wanted == &*name,
+        }
+    })
 }
