@@ -112,6 +112,14 @@ async fn the_backlog_of_an_agent_without_a_replica_label_corrects_the_alerts() {
     assert!(is_annotated(&arrival(&inbox, "Stale", 0, |_| true).await));
     assert!(inbox.named("Hot").iter().all(Received::is_firing));
 
+    // A rule that is renamed keeps the alert, because its new one cannot begin.
+    let file = dir.path().join("first.rules");
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("alert: Hot", "alert: Warm")).unwrap();
+    all.signal("HUP").await.unwrap();
+    let is_loaded = async || all.get("/rule/api/v1/rules", &[]).await.unwrap().json.to_string().contains("Warm");
+    farview_testkit::until("the rule is renamed", is_loaded).await;
+    assert!(is_annotated(&arrival(&inbox, "Hot", now() + 1_000, |_| true).await));
+
     // One scrape of the silence was cool, and had another incident.
     let backlog = |metric, values: [f64; 2]| {
         let samples = scrapes(end + 5_000, last).into_iter().enumerate();

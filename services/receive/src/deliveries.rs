@@ -43,7 +43,7 @@ use silences::Silence;
 use std::collections::{BTreeMap, BTreeSet};
 use stopped::Stopped;
 use targets::{Key, ScrapeSeries, Target, Targets};
-use times::{DROPPED_AFTER, MIN_PAUSE};
+use times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE};
 use twins::{AwaitedTwin, Twins};
 
 /// A sender has caught up if its samples are at most this much older than they were before the refusal, in ms.
@@ -58,7 +58,7 @@ const SHARD_LABELS: [&str; 3] = ["prometheus", "prometheus_shard", AMBIGUOUS_LAB
 const AMBIGUOUS_LABEL: &str = "shard";
 /// The shard of the probes of a sender. They must not hide that its other targets are silent.
 const PROBES: &str = "probes";
-/// Maximum number of series by which a backlog is followed.
+/// Maximum number of series by which a backlog is followed, and of the other label sets of a silent agent.
 const MAX_FOLLOWED: usize = 64;
 /// Maximum number of senders with a backlog, and of those that are announced.
 const MAX_SENDERS: usize = 10_000;
@@ -99,6 +99,15 @@ impl Backlog {
     }
 }
 
+/// The labels of the series of silent agents that have their own value for a label of their sender.
+struct SilentLabels {
+    labels: Vec<Labels>,
+    /// The last scrapes of these agents, and the slots that were searched.
+    searched: (TimeRange, Slots),
+    /// The time of that search, in ms.
+    time: i64,
+}
+
 /// The progress of all senders.
 #[derive(Default)]
 pub(crate) struct Deliveries {
@@ -116,6 +125,8 @@ pub(crate) struct Deliveries {
     delayed: Mutex<BTreeMap<Key, i64>>,
     /// By the names of their senders.
     awaited_twins: Mutex<BTreeMap<String, AwaitedTwin>>,
+    /// By the names of the senders that have a silent agent.
+    silent_labels: Mutex<BTreeMap<String, SilentLabels>>,
     pub(crate) late: LateBacklogs,
     clocks: Mutex<FastClocks>,
     /// The result of the last round, and the slots that it has read.
@@ -224,9 +235,13 @@ impl Deliveries {
                     self.late.watch_silence(info, silence, now);
                 }
                 self.follow_stopped_targets(info, &targets[key], newest, now);
+                self.add_labels_of_silent_agents(info, &targets[key], slots, now);
             }
             self.awaited_twins.lock().extend(twin.map(|twin| (info.name.clone(), twin)));
         }
+        let silent = senders.values().filter(|info| info.unanswered_since.is_some());
+        let silent = BTreeSet::from_iter(silent.map(|info| &info.name));
+        self.silent_labels.lock().retain(|name, _| silent.contains(name));
         let mut backlogs = self.backlogs.lock();
         backlogs.retain(|_, backlog| backlog.update(head, now));
         for (labels, backlog) in backlogs.iter() {
@@ -278,6 +293,29 @@ impl Deliveries {
         info.unanswered_since = silences.iter().copied().chain(info.unanswered_since).min();
         info.last_silence = silences.into_iter().chain(info.last_silence).max();
         self.late.watch(info, stopped.first_missed_scrapes(), targets, now);
+    }
+
+    /// Announces the other labels of the series that have stopped together with the targets of a silent agent.
+    fn add_labels_of_silent_agents(&self, info: &mut SenderInfo, targets: &[Target<'_>], slots: Slots, now: i64) {
+        let Some((first, last)) = info.unanswered_since.zip(info.last_silence) else { return };
+        let searched = (TimeRange::new(first, last), slots);
+        let mut all = self.silent_labels.lock();
+        if all.get(&info.name).is_none_or(|known| known.searched != searched && now - known.time >= SEARCH_INTERVAL) {
+            let times = TimeRange::new(first - MAX_INTERVAL, last);
+            let stopped = Vec::from_iter(targets.iter().filter(|target| times.contains(target.last())));
+            let streams = BTreeMap::from_iter(stopped.iter().map(|target| (target.stream.external(), target.stream)));
+            let mut found = self.interrupted(streams.into_values(), times, slots);
+            found.retain(|labels, series| {
+                let is_origin = |target: &&Target<'_>| {
+                    let ends = series.get(&[target.job(), target.instance()].map(str::to_owned));
+                    ends.is_some_and(|ends| ends.contains_key(&(target.last() / 1_000 * 1_000)))
+                };
+                *labels != info.labels && stopped.iter().any(is_origin)
+            });
+            let labels = found.into_keys().take(MAX_FOLLOWED).collect();
+            all.insert(info.name.clone(), SilentLabels { labels, searched, time: now });
+        }
+        info.other_labels.extend(all[&info.name].labels.iter().cloned());
     }
 
     /// Announces the backlog of a twin that has returned. Returns the twin while rules wait for it.

@@ -1,12 +1,13 @@
 //! Finds a silent agent among agents without a replica label.
 //!
 //! Nothing in their series tells such agents apart. But an agent marks a target stale when it removes it, so a steady target that just stops
-//! may be that of a silent agent. A removed scrape job looks the same, so rules do not wait. They only keep the alerts on these series.
+//! may be that of a silent agent. A removed scrape job or a rollout without stale markers looks the same,
+//! so rules do not wait. They only keep the alerts on these series.
 //!
 //! For example, each node has an agent, and the node `a` is cut off at 12:00. From 12:01 on, answers have an info. If the scrapes of 12:00
 //! arrive later, that is a [late backlog](super::late).
 //!
-//! The invariant: a steady target of such agents stops unnoticed only if it has a stale marker or a successor.
+//! The invariant: a steady target of such agents stops unnoticed only if it has a stale marker, or if its instance goes on with other labels.
 
 use super::late::Missed;
 use super::rhythm::{STEADY_AFTER, interval_of};
@@ -52,14 +53,12 @@ impl<'t, 'a> Stopped<'t, 'a> {
         if self.stopped.is_empty() {
             return Vec::new();
         }
-        // A renamed job has the same instances. A new target of the same job is a rollout only for a sender that sends no stale markers.
-        let sends_markers = self.all.iter().any(|target| target.series.has_ended());
-        let names = |target: &Target<'a>| [target.instance(), if sends_markers { "" } else { target.job() }];
-        let beginnings = self.all.iter().flat_map(|target| names(target).map(|name| (name, target.first())));
-        let beginnings = BTreeSet::from_iter(beginnings.filter(|(name, _)| !name.is_empty()));
+        // A renamed job has the same instances. A new target of the same job may be a rollout, but also a node that has joined.
+        let beginnings = BTreeSet::from_iter(self.all.iter().map(|target| (target.instance(), target.first())));
         let has_successor = |target: &Target<'a>, interval: i64| {
-            let times = |name| (name, target.last() - MIN_PAUSE)..=(name, target.last() + interval + MIN_PAUSE);
-            names(target).into_iter().any(|name| beginnings.range(times(name)).next().is_some())
+            let [from, until] =
+                [-MIN_PAUSE, interval + MIN_PAUSE].map(|time| (target.instance(), target.last() + time));
+            !target.instance().is_empty() && beginnings.range(from..=until).next().is_some()
         };
         let silent =
             self.stopped.iter().filter(|(target, interval)| is_steady(target) && !has_successor(target, *interval));

@@ -958,8 +958,7 @@ fn without_replica_labels_a_steady_target_that_just_stops_shows_a_silent_agent()
     for (replica, first, next, is_silent) in [
         ("", 0, None, true),
         ("", 0, Some((["other", "new"], 31..=50, 1.0)), true),
-        ("", 0, Some((["node", "new"], 40..=50, 1.0)), true),
-        ("", 0, Some((["node", "new"], 31..=50, 1.0)), false),
+        ("", 0, Some((["node", "new"], 31..=50, 1.0)), true),
         ("", 0, Some((["renamed", "a"], 31..=50, 1.0)), false),
         ("", 0, Some((["node", "a"], 31..=31, stale)), false),
         ("", 20, None, false),
@@ -980,16 +979,6 @@ fn without_replica_labels_a_steady_target_that_just_stops_shows_a_silent_agent()
 }
 
 #[test]
-fn a_new_node_is_no_successor_for_a_sender_with_stale_markers() {
-    let head = Head::new(0);
-    for (instance, times) in [("a", 0..=30), ("b", 0..=50), ("new", 31..=50), ("removed", 0..=9)] {
-        add_target(&head, ["", "node", instance], minutes(times), 1.0);
-    }
-    add_target(&head, ["", "node", "removed"], minutes(10..=10), f64::from_bits(STALE_NAN_BITS));
-    assert_eq!(first_sender(&head, 50).unanswered_since, Some(30 * MINUTE));
-}
-
-#[test]
 fn the_backlog_of_an_agent_without_a_replica_label_is_late() {
     for (first, resumed, now) in [(0, 31, 50), (25, 31, 50), (0, 31, 32), (0, 50, 50)] {
         let head = Head::new(0);
@@ -1001,5 +990,19 @@ fn the_backlog_of_an_agent_without_a_replica_label_is_late() {
         add_target(&head, ["", "node", "a"], minutes(resumed..=now), 1.0);
         assert_eq!(announced(&deliveries, &head, now * MINUTE).unwrap().unanswered_since, None);
         assert_eq!(late_minutes(&deliveries), Vec::from_iter((resumed == 31).then_some([30, now])), "{first} {now}");
+    }
+}
+
+#[test]
+fn the_series_of_a_silent_agent_may_have_their_own_cluster() {
+    for [silent, running] in [["a", "b"], ["", ""]] {
+        let head = Head::new(0);
+        for (replica, instance, last) in [(silent, "silent", 30), (running, "running", 50)] {
+            add_target(&head, [replica, "search", instance], minutes(0..=last), 1.0);
+            let own = [(METRIC_NAME, "shards"), ("cluster", instance), ("instance", instance), ("job", "search")];
+            add_labels(&head, replica, &Labels::from_pairs(own), minutes(0..=last), 1.0);
+        }
+        let expected = Labels::from_pairs([("cluster", "silent"), ("tenant_id", "t")]);
+        assert_eq!(first_sender(&head, 50).other_labels, [expected], "{silent}");
     }
 }

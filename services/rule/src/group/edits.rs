@@ -16,7 +16,7 @@ use crate::client::missing_input::MissingInput;
 use crate::results::history::Past;
 use crate::status::gaps::Gap;
 use farview_model::Labels;
-use farview_rules::{AffectedResults, Rule, Sample, carry_over};
+use farview_rules::{AffectedResults, Alert, Rule, Sample, carry_over};
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -130,7 +130,8 @@ impl RuleRun {
     /// Returns whether it is an alerting rule that lacks data, and has the expression of another one.
     pub(crate) fn may_be_renamed_to(&self, other: &Rule) -> bool {
         let own = self.state.rule();
-        own.alerting.is_some() && other.alerting.is_some() && !self.affected.is_empty() && own.query == other.query
+        let lacks_data = !self.affected.is_empty() || self.state.alerts().any(|alert| alert.unanswered.is_some());
+        own.alerting.is_some() && other.alerting.is_some() && lacks_data && own.query == other.query
     }
 
     /// Takes the place of a rule with other labels, or of an alerting rule with another name. The old series end when the new ones begin.
@@ -158,7 +159,8 @@ impl RuleRun {
             self.lacked_journal = true;
         }
         if is_alike {
-            self.state.adopt(old.state.alerts().filter(|alert| old.affected.affects(&alert.labels)));
+            let lacks_data = |alert: &&Alert| alert.unanswered.is_some() || old.affected.affects(&alert.labels);
+            self.state.adopt(old.state.alerts().filter(lacks_data));
             self.outdated = old.outdated();
             self.gaps = old.gaps.clone();
             self.earlier_results.clone_from(&old.earlier_results);

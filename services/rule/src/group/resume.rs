@@ -268,7 +268,9 @@ impl RuleRun {
         });
         let mut marks: Vec<_> = behind.into_iter().chain(gaps).collect();
         let names = self.state.alerts().filter_map(|alert| alert.labels.get("alertname"));
-        let former_names: HashSet<_> = names.filter(|former| former != name).collect();
+        let mut former_names: HashSet<_> = names.filter(|former| former != name).collect();
+        // It has no gap for the alerts of a silent agent, and the next process may have renamed it.
+        former_names.extend(self.state.alerts().any(|alert| alert.unanswered.is_some()).then_some(name.as_str()));
         marks.extend(former_names.iter().map(|former| (former_labels(&group.id, name, former), Some(latest))));
         marks.extend(self.hold_marks(scope));
         let before = std::mem::replace(&mut self.marks, marks.iter().map(|(labels, _)| labels.clone()).collect());

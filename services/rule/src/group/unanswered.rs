@@ -32,6 +32,7 @@ const LAST_SCRAPE_WITHIN: i64 = 3 * 60_000;
 const MAX_GRACE: i64 = 2 * 60_000;
 /// Maximum time from an overdue scrape until answers mention the silence of its agent, in ms.
 const NOTICED_WITHIN: i64 = 45_000;
+const TARGET_LABELS: [&str; 2] = ["job", "instance"];
 
 /// Returns the alerts that may have ended before a silence was known. `t` is the time of the evaluation, in ms.
 fn just_resolved<'a>(state: &'a RuleState, scope: &Scope, t: i64) -> impl Iterator<Item = &'a Alert> {
@@ -85,7 +86,9 @@ pub(super) async fn keep(
         );
         let Some(from) = alerts.iter().map(|alert| times(alert).mint).min() else { continue };
         let is_common = |name: &str| alerts.iter().all(|alert| alert.labels.get(name) == alerts[0].labels.get(name));
-        let common = alerts[0].labels.only(|name| name != "alertname" && rules.keeps(name) && is_common(name));
+        // An alert can have other labels from an earlier version of its rule.
+        let common =
+            alerts[0].labels.only(|name| TARGET_LABELS.contains(&name) && rules.keeps(name) && is_common(name));
         let search = Search {
             sender: &sender,
             since,

@@ -87,7 +87,7 @@ pub(crate) fn gap_labels(group: &str, entry: &RuleEntry, pattern: &Pattern) -> L
         .with(&Labels::from_pairs(GAP_LABELS.into_iter().zip(values).chain(expression)))
 }
 
-/// Returns the labels of [`EVALUATED`] which tell that a rule has alerts with its former name.
+/// Returns the labels of [`EVALUATED`] which tell that a rule has alerts with its former name. Its own name stands for alerts of a silent agent.
 pub(crate) fn former_labels(group: &str, rule: &str, former: &str) -> Labels {
     progress_labels(group, rule).with(&Labels::from_pairs([(FORMER_LABEL, former)]))
 }
@@ -196,9 +196,11 @@ impl Past {
 
     /// Returns the names that a rule of a group may have had while data were missing. A rule that has lacked data itself is not new.
     pub(crate) fn former_names(&self, group: &GroupEntry, rule: &str) -> Vec<&str> {
-        let lacking = || self.gaps.iter().map(|gap| &gap.rule).chain(self.behind.keys());
+        let holding = || self.former_names.iter().filter(|(name, former)| name == former).map(|(name, _)| name);
+        let lacking = || self.gaps.iter().map(|gap| &gap.rule).chain(self.behind.keys()).chain(holding());
         let may_be_new = lacking().all(|name| name != rule);
-        let known = self.former_names.iter().filter(|(name, _)| name == rule).map(|(_, former)| former);
+        let known = self.former_names.iter().filter(|(name, former)| name == rule && former != rule);
+        let known = known.map(|(_, former)| former);
         lacking().filter(|name| may_be_new && !group.has_rule(name)).chain(known).map(String::as_str).collect()
     }
 }
