@@ -1,8 +1,8 @@
 //! Finds a silent agent among agents without a replica label.
 //!
 //! Nothing in their series tells such agents apart. But an agent marks a target stale when it removes it, so a steady target that just stops
-//! may be that of a silent agent. A removed scrape job or a rollout without stale markers looks the same,
-//! so rules do not wait. They only keep the alerts on these series.
+//! may be that of a silent agent. A removed scrape job or a rollout without stale markers looks the same, so rules do not wait. They only keep
+//! the alerts on these series.
 //!
 //! For example, each node has an agent, and the node `a` is cut off at 12:00. From 12:01 on, answers have an info. If the scrapes of 12:00
 //! arrive later, that is a [late backlog](super::late).
