@@ -1,8 +1,8 @@
 //! Uploads the blocks of a real Prometheus server to a real S3-compatible server.
 
 use farview_block::{
-    BlockId, BlockMeta, LeftOutReason, MetaFetcher, Parent, RepeatUploads, Restored, Shipper, ShipperConfig,
-    ShipperMetrics, Source, list,
+    BlockId, BlockMeta, LeftOutReason, MetaFetcher, Parent, Provenance, RepeatUploads, Restored, Shipper,
+    ShipperConfig, ShipperMetrics, Source, list,
 };
 use farview_model::Labels;
 use farview_objstore::{Bucket, BucketConfig, BucketMetrics};
@@ -493,5 +493,42 @@ async fn lost_uploads_are_reported_until_a_restore_and_repeated_after_it() {
         Restored { finished: 1 }.write(&bucket).await.unwrap();
         let mut shipper = start();
         assert!(shipper.pass(&labels()).await.unwrap().uploaded.is_empty() && shipper.left_out().next().is_none());
+    }
+}
+
+#[tokio::test]
+async fn a_merged_block_does_not_bring_back_deleted_series_after_a_restore() {
+    for is_deleted in [false, true] {
+        let setup = setup().await;
+        let local = setup.local();
+        let start = || setup.shipper(|_| {}).repeating_uploads(RepeatUploads::AfterRestore);
+        let mut shipper = start();
+        shipper.pass(&labels()).await.unwrap();
+        // Prometheus merges the first two blocks, and the backup has only the first one.
+        std::fs::remove_dir_all(setup.data.join(local[1].ulid.to_string())).unwrap();
+        let merged = merge(&setup, &BlockMeta { max_time: local[1].max_time, ..local[0].clone() }, local[1].ulid);
+        shipper.pass(&labels()).await.unwrap();
+        remove_from_bucket(&setup, &[local[1].ulid]);
+        if is_deleted {
+            let blocks = setup.folder.path().join("blocks");
+            let old = BlockMeta::read(&blocks.join(local[0].ulid.to_string())).unwrap();
+            let mut new = BlockMeta { ulid: BlockId::generate(), ..old.clone() };
+            Provenance { deletions: [BlockId::generate()].into(), ..Provenance::default() }.store(&mut new);
+            replace(&blocks, &old, &new);
+        }
+        let bucket = setup.bucket();
+        Restored { finished: bucket.now() + 2_000 }.write(&bucket).await.unwrap();
+
+        let mut shipper = start();
+        let uploaded = shipper.pass(&labels()).await.unwrap().uploaded;
+        assert_eq!(uploaded, Vec::from_iter((!is_deleted).then_some(merged.ulid)));
+        shipper.pass(&labels()).await.unwrap();
+        let named: Vec<_> = shipper.left_out().map(|left| (left.block, left.reason)).collect();
+        assert_eq!(named, Vec::from_iter(is_deleted.then_some((merged.ulid, LeftOutReason::UndoesDeletion))));
+
+        // The message tells the user to do this.
+        std::fs::remove_file(setup.data.join("thanos.shipper.json")).unwrap();
+        let uploaded = start().pass(&labels()).await.unwrap().uploaded;
+        assert_eq!(uploaded, Vec::from_iter(is_deleted.then_some(merged.ulid)));
     }
 }

@@ -2,7 +2,8 @@
 
 use super::ShipperConfig;
 use super::left_out::Reason;
-use crate::{BlockId, BlockMeta, Fetched, Source};
+use crate::lineage::former_sources;
+use crate::{BlockId, BlockMeta, Fetched, Provenance, Source};
 use farview_model::time::BLOCK_DURATION;
 use farview_model::{Labels, TimeRange};
 use std::collections::BTreeSet;
@@ -42,7 +43,7 @@ impl Holdings {
     pub(super) fn add(&mut self, meta: Arc<BlockMeta>) {
         self.known.insert(meta.ulid);
         self.known.extend(&*meta.compaction.sources);
-        self.known.extend(crate::lineage::former_sources(&meta));
+        self.known.extend(former_sources(&meta));
         self.blocks.push(meta);
     }
 
@@ -57,6 +58,12 @@ impl Holdings {
         let mut compacted =
             self.blocks.iter().filter(|other| other.thanos.as_ref().is_some_and(|own| own.source.rewrites()));
         compacted.any(|other| is_of(other, labels) && other.range().intersect(range) == range)
+    }
+
+    /// Returns whether series were deleted from a block of the server with `labels` that has some of these times.
+    pub(super) fn lacks_deleted_series(&self, range: TimeRange, labels: &Labels) -> bool {
+        let mut own = self.blocks.iter().filter(|other| is_of(other, labels) && other.range().overlaps(range));
+        own.any(|other| !Provenance::of(other).deletions.is_empty() || former_sources(other).next().is_some())
     }
 
     /// Decides about a block of a server with the external labels `labels`.

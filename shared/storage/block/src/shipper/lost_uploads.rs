@@ -56,11 +56,14 @@ impl Shipper {
         let reported = std::mem::take(&mut self.vanished);
         let count = self.uploaded.len();
         for (at, Local { meta, .. }) in uploaded.iter().enumerate().filter(|(_, block)| !is_held(&block.meta)) {
-            if when == RepeatUploads::AtOnce || restored.is_some_and(|one| meta.ulid.time() <= one.finished) {
+            let is_restored = restored.is_some_and(|one| meta.ulid.time() <= one.finished);
+            // Prometheus may have merged lost blocks with others, from which the bucket has since removed series.
+            let undoes_deletion = holdings.lacks_deleted_series(meta.range(), labels);
+            if when == RepeatUploads::AtOnce || is_restored && !undoes_deletion {
                 self.forget_upload(meta);
-            } else if Some(at) > last_held || reported.contains_key(&meta.ulid) {
-                let left_out = LeftOut { block: meta.ulid, range: meta.range(), reason: LeftOutReason::Vanished };
-                self.vanished.insert(meta.ulid, left_out);
+            } else if is_restored || Some(at) > last_held || reported.contains_key(&meta.ulid) {
+                let reason = if undoes_deletion { LeftOutReason::UndoesDeletion } else { LeftOutReason::Vanished };
+                self.vanished.insert(meta.ulid, LeftOut { block: meta.ulid, range: meta.range(), reason });
             }
         }
         let new = self.vanished.values().filter(|one| !reported.contains_key(&one.block));
