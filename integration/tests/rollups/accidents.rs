@@ -163,6 +163,25 @@ async fn a_dry_run_shows_what_a_deletion_takes_and_warns_of_typing_errors() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_names_the_downsampled_points_that_it_takes_beyond_its_range() {
+    let site = Site::new();
+    upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0), ("other", "a", 1.0)]);
+    site.compact(&["--rollups.disable"]).await;
+    let preview = async |time: &str| delete_series(&site, &["--dry-run", "--match=cost", time]).await;
+    for (time, taken) in [
+        ("--max-time=2023-11-24T00:00:00Z", "deleted until 2023-11-24T00:04:59.999Z"),
+        ("--min-time=2023-11-24T00:07:00Z", "deleted from 2023-11-24T00:05:00Z"),
+    ] {
+        let said = preview(time).await;
+        assert!(said.contains("points of 5 minutes") && said.contains(taken), "{said}");
+    }
+    for time in ["--max-time=2023-11-23T23:59:59.999Z", "--min-time=2023-11-24T00:00:00Z", "--max-time=-1d"] {
+        let said = preview(time).await;
+        assert!(!said.contains("warning"), "{said}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn remote_read_names_the_times_that_have_no_raw_samples() {
     let site = Site::new();
     upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0)]);
