@@ -353,6 +353,10 @@ impl QueryRun {
     /// Returns the warning as an error if partial answers are not allowed: endpoints without a strict mode return a
     /// warning where they should fail.
     pub(crate) fn add_notice(&self, address: &str, notice: Notice) -> Result<(), StoreError> {
+        // A query service below may not keep tenants apart, and a request for a list has no matchers.
+        if matches!(&notice.cause, Cause::Missing(data) if !self.tenant.may_see(&data.labels)) {
+            return Ok(());
+        }
         let text = format!("{address}: {}", notice.text);
         if !notice.is_info && self.partial_response == PartialResponse::Abort {
             return Err(StoreError::new(ErrorKind::Unavailable, format!("endpoint {text}")).external());

@@ -191,6 +191,28 @@ async fn siblings_expect_the_data_of_a_tenant_without_learning_its_name() {
     eventually("the data are back", async || status(&second, "rome").await == 200).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn lists_name_only_the_missing_endpoints_of_their_tenant_through_two_query_services() {
+    let info =
+        EndpointInfo { component: "sidecar".to_owned(), targets: true, rules: true, ..info(&[("tenant_id", "rome")]) };
+    let rome = store(info, answers(Vec::new())).await;
+    let shared = store(self::info(&[("cluster", "east")]), answers(Vec::new())).await;
+    let lower = ready(query(&[&rome, &shared], &[]).await).await;
+    let upper = ready(query(&[], &[&format!("--endpoint={}", lower.grpc), "--query.enforce-tenancy"]).await).await;
+    drop(rome);
+    for path in ["targets", "rules", "scrape_pools"] {
+        let get = async |tenant: &str, params: &str| {
+            upper.send(&format!("GET /api/v1/{path}?{params} HTTP/1.0\r\nTHANOS-TENANT: {tenant}\r\n\r\n")).await
+        };
+        eventually("the loss is known", async || get("rome", "").await.warnings().contains("is missing")).await;
+        assert_eq!(get("rome", STRICT).await.status, 503, "{path}");
+        for params in ["", STRICT] {
+            let answer = get("paris", params).await;
+            assert!(answer.status == 200 && !answer.text.contains("rome"), "{path}: {answer:?}");
+        }
+    }
+}
+
 /// Returns the announcement of a receiver with all slots.
 fn receiver_info(shards: ShardsInfo) -> EndpointInfo {
     let identities = vec![1; Slots::COUNT.into()];

@@ -15,7 +15,7 @@ use farview_promql::ast::Expr;
 use farview_storeapi::federated::{FederatedClient, WithWarnings};
 use farview_storeapi::lists::{self, ListRequest};
 use farview_storeapi::request::{matchers_from_proto, matchers_to_proto};
-use farview_storeapi::{LabelsRequest, Role, StoreError};
+use farview_storeapi::{LabelsRequest, PartialResponse, Role, StoreError};
 use farview_telemetry::GrpcMetricsService;
 use serde_json::Value;
 use std::cmp::Reverse;
@@ -65,7 +65,9 @@ impl Collector {
         let slots = |endpoint: &Endpoint| (api == Api::Status).then(|| counted_slots(endpoint, &matching.chosen))?;
         let send = |Target { endpoint, channel, options }| {
             let tenant = run.tenant.id.clone();
-            let partial_response = run.partial_response;
+            // An error may be about the endpoint of another tenant. Warnings can be sorted out, and still fail a strict request.
+            let partial_response =
+                if run.tenant.enforced.is_some() { PartialResponse::Warn } else { run.partial_response };
             call(endpoint, FederatedClient { channel, tenant, partial_response, slots: slots(endpoint), options })
         };
         let send = &send;
