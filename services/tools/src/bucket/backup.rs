@@ -233,7 +233,7 @@ impl Tool for Backup {
         state.open_windows = Some(journals.iter().flat_map(|copy| &copy.open_windows).copied().collect());
         state.lost_blocks =
             lost_blocks(&states, &previous, &before, (&bucket, &source), self.delete_delay.as_millis()).await?;
-        problems.extend(state.lost_blocks.keys().copied().map(states::describe_loss));
+        problems.extend(state.lacking_blocks().map(|(time, _)| states::describe_loss(*time)));
         for (copy, folder) in journals.iter().zip([String::new(), format!("{}/", Buckets::OTHER_JOURNALS)]) {
             state.journal_ends.extend(copy.ends.iter().map(|key| format!("{folder}{key}")));
         }

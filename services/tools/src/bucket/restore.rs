@@ -102,7 +102,7 @@ impl Tool for Restore {
         let is_open = |(time, ids): &(&i64, &BTreeSet<BlockId>)| {
             states.times.contains(time) && (ids.is_empty() || ids.iter().any(|id| target.block(*id).is_none()))
         };
-        let lost = state.lost_blocks.iter().filter(is_open).filter(|_| self.state.is_none());
+        let lost = state.lacking_blocks().filter(is_open).filter(|_| self.state.is_none());
         let lost = Vec::from_iter(lost.map(|(time, _)| super::backup::states::describe_loss(*time)));
         // A preview is the way to find the right state.
         match self.dry_run {

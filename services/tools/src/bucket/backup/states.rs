@@ -96,6 +96,11 @@ impl State {
         Self::new(time, needed.map(|entry| entry.id).collect(), &backup.deletions.requests)
     }
 
+    /// Returns the [`Self::lost_blocks`] that only earlier states have. A run that finds damage takes over the blocks of the previous state.
+    pub(in crate::bucket) fn lacking_blocks(&self) -> impl Iterator<Item = (&i64, &BTreeSet<BlockId>)> {
+        self.lost_blocks.iter().filter(|(_, ids)| ids.is_empty() || !ids.is_subset(&self.blocks))
+    }
+
     /// Returns the blocks that the backup keeps together with this state.
     fn kept_blocks(&self) -> Vec<BlockId> {
         self.blocks.union(&self.for_earlier_states).copied().collect()
