@@ -293,8 +293,9 @@ async fn a_silent_cluster_is_missing_until_it_returns_or_is_declared_gone() {
             assert_eq!(send(&url, &[], &up).await, "200 {}");
         }
     };
-    // The first cluster goes on for the time of the test, and the last one has never been steady.
-    for (cluster, minutes) in [("east", -20..20), ("west", -20..-3), ("north", -20..-3), ("job", -10..-3)] {
+    // The first cluster goes on for the time of the test, and the second one has never been steady. Its history must be complete before
+    // others are silent, because a part of it may look like their series.
+    for (cluster, minutes) in [("east", -20..20), ("job", -10..-3), ("west", -20..-3), ("north", -20..-3)] {
         scrape(cluster, minutes).await;
     }
     let names = |answer: &Answer, cluster: &str| answer.warnings().iter().any(|text| text.contains(cluster));

@@ -143,6 +143,6 @@ mod tests {
         }
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
-        assert!(!text.contains("gone") && text.contains("recent"), "{text}");
+        assert!(!text.contains(r#"tenant="gone""#) && text.contains(r#"tenant="recent""#), "{text}");
     }
 }
