@@ -316,7 +316,7 @@ async fn the_access_file_of_a_receiver_protects_its_statistics_and_flushes() {
 }
 
 /// Returns a volume whose log has 300 samples of `logged` before a time. Thanos writes its log with the code of Prometheus.
-async fn volume_with_log(dir: &std::path::Path, time: i64) -> std::path::PathBuf {
+pub(crate) async fn volume_with_log(dir: &std::path::Path, time: i64) -> std::path::PathBuf {
     let mut thanos = Prometheus::builder().version(Version::Three).arg(RECEIVER).start().await.unwrap();
     let logged = Scrapes::from([(
         Labels::from_pairs([("__name__", "logged")]),

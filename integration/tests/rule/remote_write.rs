@@ -289,3 +289,22 @@ async fn results_are_missing_only_if_the_destination_that_queries_read_lacks_the
     };
     tokio::join!(run(false), run(true));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_results_that_thanos_has_not_sent_are_sent_from_its_log() {
+    let mut setup = Setup::start(json!([])).await;
+    setup.ruler.kill().await.unwrap();
+    let time = now() - 60_000;
+    let volume = crate::takeover::volume_with_log(setup.dir.path(), time).await;
+    std::fs::rename(volume.join("default-tenant/wal"), setup.dir.path().join("ruler/wal")).unwrap();
+    // The log has 300 results. Thanos has sent the first 100, with a label that the ruler no longer has.
+    let labels = Labels::from_pairs([("__name__", "logged"), ("ruler", "earlier")]);
+    let sent = Scrapes::from([(labels, (0..100).map(|n| (time - 300 + n, 1.0)).collect())]);
+    scrapes::push(&setup.url, &sent, TimeRange::new(time - 300, time)).await.unwrap();
+    let count = "sum(count_over_time(logged[1h]))";
+    setup.query.until(count, &[], "the sent results", |answer| !answer.vector().is_empty()).await.unwrap();
+    setup.ruler.restart().unwrap();
+    let is_complete = |answer: &Answer| answer.vector().first().is_some_and(|(_, count)| count == "300");
+    setup.query.until(count, &[], "each result once", is_complete).await.unwrap();
+    until("the log counts as read", async || setup.dir.path().join("ruler/farview-recovered-wal").exists()).await;
+}

@@ -18,6 +18,7 @@ use crate::results::flush::Flusher;
 use crate::results::history::{EarlierLabels, History, progress_labels};
 use crate::results::output::{Destination, Output, RemoteWrite, RemoteWriteFile};
 use crate::results::recent::Recent;
+use crate::results::unsent;
 use crate::results::volume::Volume;
 use crate::servers::{Finder, ServersConfig};
 use anyhow::Context;
@@ -41,12 +42,16 @@ use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 use tower_http::cors::CorsLayer;
 
 /// The interval at which several members read a journal in a folder. Rules that read the results of others wait for it.
 const FOLDER_ROUND: Duration = Duration::from_millis(200);
 /// Maximum number of groups that fill gaps at a time.
 const FILLERS: usize = 4;
+/// Maximum time for which the groups wait for the [unsent](crate::results::unsent) results of Thanos. A destination may refuse these after newer ones.
+const MAX_WAIT_FOR_LOG: Duration = Duration::from_secs(10);
 
 /// A ruler whose listeners are bound but that does not evaluate or serve yet.
 pub struct App {
@@ -54,6 +59,8 @@ pub struct App {
     pub servers: Servers,
     manager: Manager,
     reloads: mpsc::Receiver<Reload>,
+    /// Set with remote write.
+    sender_of_log: Option<Arc<Shared>>,
 }
 
 /// Joins the other members, and their journal unless the results are sent elsewhere.
@@ -305,6 +312,7 @@ impl farview_bootstrap::App for App {
             fillers: Semaphore::new(FILLERS),
             last_progress: Default::default(),
         });
+        let sender_of_log = journal.is_none().then(|| Arc::clone(&shared));
         let step_aside = membership.step_aside.clone();
         let needed = Arc::clone(&shared);
         step_aside.add(move || {
@@ -375,11 +383,16 @@ impl farview_bootstrap::App for App {
         }
         let flusher = journal.map(|journal| Flusher::start(journal, manager.board(), &results.data_dir, &process));
         let http = HttpServer::bind(&service.http, routes(&config, api, flusher, &process)?, &process).await?;
-        Ok(Self { servers: Servers::new(process, service, http, Some(grpc)), manager, reloads })
+        Ok(Self { servers: Servers::new(process, service, http, Some(grpc)), manager, reloads, sender_of_log })
     }
 
     async fn run(self, shutdown: CancellationToken) -> anyhow::Result<()> {
         let stop = CancellationToken::new();
-        self.servers.run_while(self.manager.run(self.reloads, stop.clone()), &stop, shutdown).await
+        let evaluate = async {
+            let mut sending = JoinSet::from_iter(self.sender_of_log.map(unsent::send));
+            stop.run_until_cancelled(timeout(MAX_WAIT_FOR_LOG, sending.join_next())).await;
+            self.manager.run(self.reloads, stop.clone()).await
+        };
+        self.servers.run_while(evaluate, &stop, shutdown).await
     }
 }

@@ -5,6 +5,7 @@ mod state;
 mod volume;
 
 pub use abandoned::AbandonedList;
+pub use volume::wal::{mark_read as mark_log_read, unread as unread_log};
 pub use volume::way_back::leave_for_thanos;
 
 use anyhow::Context;

@@ -3,7 +3,7 @@
 //! They are uploaded as Thanos would upload them: with its labels, and with its list of finished uploads. Nothing is deleted. The member
 //! announces their times. Query services then ask the stores to list the bucket, and add a warning to answers until that is done.
 
-mod wal;
+pub(crate) mod wal;
 pub(crate) mod way_back;
 
 use farview_block::flushed::JournalState;

@@ -17,12 +17,20 @@ const DONE: &str = "farview-recovered-wal";
 const MAX_PENDING: usize = 256;
 
 /// Returns the names and sizes of the segments of a TSDB, unless their samples have been recovered.
-pub(super) fn unread(tsdb: &Path) -> Option<String> {
+pub fn unread(tsdb: &Path) -> Option<String> {
     let files = std::fs::read_dir(tsdb.join("wal")).ok()?.flatten();
     let files = files.filter_map(|file| Some((file.file_name(), file.metadata().ok()?.len())));
     let lines = files.filter(|(_, size)| *size > 0).map(|(name, size)| format!("{} {size}\n", name.display()));
     let list = String::from_iter(BTreeSet::from_iter(lines));
     (list != std::fs::read_to_string(tsdb.join(DONE)).unwrap_or_default() && !list.is_empty()).then_some(list)
+}
+
+/// Records that the samples of these [`unread`] segments are stored elsewhere.
+///
+/// # Errors
+/// If the volume cannot be written.
+pub fn mark_read(tsdb: &Path, segments: &str) -> std::io::Result<()> {
+    std::fs::write(tsdb.join(DONE), segments)
 }
 
 #[derive(Default)]
@@ -119,5 +127,5 @@ pub(super) fn recover(tsdb: &Path, blocks_end: i64) -> anyhow::Result<()> {
     if let Some(samples) = write_block(tsdb, BlockId::generate(), &replay.head, blocks_end)? {
         tracing::info!(folder = %tsdb.display(), samples, "wrote the write-ahead log of Thanos to a block");
     }
-    replay.problem.map_or_else(|| Ok(std::fs::write(tsdb.join(DONE), segments)?), Err)
+    replay.problem.map_or_else(|| Ok(mark_read(tsdb, &segments)?), Err)
 }
