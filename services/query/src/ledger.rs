@@ -6,6 +6,7 @@
 //! records and declarations (`exchange`). `coverage` compares the records with the endpoints that a request can use.
 //! `senders` does the same for those who push samples to receivers, and `rulers` for the results of rules. `takeover` follows data from Thanos to
 //! Farview and back, and `unseen` finds the receivers and rulers that only the bucket tells of. `partitions` and `hash_shards` do that for stores.
+//! `empty_volumes` keeps the samples missing that a receiver of Thanos has lost.
 //! `late_backlogs` names the results of rules that were stored before a sender had delivered, and `returns` does that for data that were declared gone.
 //!
 //! The ledger does no I/O and reads no clock, so that simulations can use it.
@@ -17,6 +18,7 @@
 
 mod coverage;
 mod criteria;
+mod empty_volumes;
 mod exchange;
 mod hash_shards;
 mod late_backlogs;

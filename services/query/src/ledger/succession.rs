@@ -36,6 +36,7 @@ impl Ledger {
             return;
         }
         self.reveal_tenants();
+        self.notice_empty_volumes(&arrived, now);
         self.absent.sort_by_key(|record| Reverse(record.last_seen));
         // Each endpoint takes only one place, and the strongest evidence counts first.
         for evidence in [Evidence::Address, Evidence::Data, Evidence::Bucket, Evidence::Disk, Evidence::Replica] {
@@ -60,6 +61,7 @@ impl Ledger {
                         || self.is_regrouped(record, &live)
                         || self.is_back_in_thanos(record, &lost_stores)
                 }
+                None if record.is_lost_volume() => self.remove_returned_data(record),
                 None => {
                     self.remove_inherited_data(record, &lost_stores, now)
                         || self.remove_resharded_data(record, now)

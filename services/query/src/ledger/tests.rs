@@ -570,6 +570,42 @@ fn a_receiver_of_thanos_is_replaced_when_a_store_serves_the_blocks_of_its_volume
 }
 
 #[test]
+fn a_receiver_of_thanos_that_returns_with_an_empty_volume_leaves_its_samples_missing() {
+    let thanos = |address, sets: &[&str], mint| Member::up(address, Arc::new(info("receive", sets, mint, i64::MAX)));
+    let stopped = |name, address| {
+        let mut service = Service::new();
+        service.set("stores", [store("s", &["edge/0"], "blocks")]);
+        service.set(name, [thanos(address, &["edge/0"], START - DAY)]).set(name, [down(address)]).wait(5 * MINUTE);
+        service
+    };
+    // With a fixed address, and with that of a pod.
+    for (name, old, new) in [("old", "old", "old"), ("ring", "old", "old"), ("ring", "old", "new")] {
+        for has_samples_at_once in [true, false] {
+            let mut service = stopped(name, old);
+            if !has_samples_at_once {
+                service.set(name, [thanos(new, &[], i64::MIN)]).wait(HOUR);
+            }
+            // The sender repeats its last requests.
+            service.set(name, [thanos(new, &["edge/0"], START - MINUTE)]);
+            let later = up("s", info("store", &["edge/0"], 0, START + 4 * HOUR));
+            service.wait(6 * HOUR).set("stores", [later]);
+            assert_eq!(service.between(START - HOUR, START), ["lost-volume-old"], "{name} {new} {has_samples_at_once}");
+            assert_eq!(service.sibling().between(START - HOUR, START), ["lost-volume-old"]);
+            assert_eq!(service.between(START - DAY, START - 3 * HOUR), NOTHING);
+            assert_eq!(service.between(START + 5 * MINUTE, START + DAY), NOTHING);
+            if has_samples_at_once {
+                service.ledger.forget("lost-volume-old", service.now).unwrap();
+            } else {
+                service.set(name, [thanos(new, &["edge/0"], START - DAY)]);
+            }
+            assert_eq!(service.wait(MINUTE).named(), NOTHING);
+        }
+        // Retention has removed its oldest block.
+        assert_eq!(stopped(name, old).set(name, [thanos(new, &["edge/0"], START - 2 * HOUR)]).named(), NOTHING);
+    }
+}
+
+#[test]
 fn a_receiver_of_thanos_without_samples_is_replaced_at_once() {
     let thanos = |set, mint| info("receive", &[set], mint, i64::MAX);
     let shards = Some(ShardsInfo { group: "journal".to_owned(), slots: Slots::ALL, ..ShardsInfo::default() });
