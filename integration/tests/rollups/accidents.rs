@@ -3,6 +3,7 @@
 use super::deletion::{SECRET, delete_series, with_logins};
 use super::*;
 use crate::moving::tools;
+use farview_integration::process::http;
 
 /// Uploads one block for [`DAYS`]. Each series has a metric name, a pod and a constant value.
 fn upload(site: &Site, external: &[(&str, &str)], series: &[(&str, &str, f64)]) -> PathBuf {
@@ -166,7 +167,7 @@ async fn a_dry_run_shows_what_a_deletion_takes_and_warns_of_typing_errors() {
 async fn a_deletion_names_the_downsampled_points_that_it_takes_beyond_its_range() {
     let site = Site::new();
     upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0), ("other", "a", 1.0)]);
-    site.compact(&["--rollups.disable"]).await;
+    site.compact(&["--rollups.disable", EXPIRE[0], "--delete-delay=0s"]).await;
     let preview = async |time: &str| delete_series(&site, &["--dry-run", "--match=cost", time]).await;
     for (time, taken) in [
         ("--max-time=2023-11-24T00:00:00Z", "deleted until 2023-11-24T00:04:59.999Z"),
@@ -178,6 +179,42 @@ async fn a_deletion_names_the_downsampled_points_that_it_takes_beyond_its_range(
     for time in ["--max-time=2023-11-23T23:59:59.999Z", "--min-time=2023-11-24T00:00:00Z", "--max-time=-1d"] {
         let said = preview(time).await;
         assert!(!said.contains("warning"), "{said}");
+    }
+
+    let flags = ["--web.enable-admin-api", "--wait", "--rollups.disable"].map(str::to_owned);
+    let compactor = start(
+        site.dir.path(),
+        "compact",
+        &[&flags[..], &[site.bucket_flag(), format!("--data-dir={}", site.dir.path().display())]].concat(),
+    )
+    .await;
+    let url = format!("{}/api/v1/admin/tsdb/delete_series?match[]=cost&end=2023-11-24T00:00:00Z", compactor.url());
+    let response = http().post(url).send().await.unwrap();
+    assert_eq!(response.status(), 200);
+    assert!(response.text().await.unwrap().contains("deleted until 2023-11-24T00:04:59.999Z"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn downsampled_data_and_roll_ups_keep_the_samples_beside_a_deletion_while_raw_data_exist() {
+    let range = ["--max-time=2023-11-24T00:00:00Z", "--min-time=2023-11-23T10:07:30Z"];
+    for range in [&range[..1], &range] {
+        let site = Site::new();
+        upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0), ("other", "a", 1.0)]);
+        site.compact(&[]).await;
+        let said = delete_series(&site, &[&["--match=cost", "--grace=0s"], range].concat()).await;
+        assert!(!said.contains("warning"), "{said}");
+        site.compact(&["--delete-delay=0s"]).await;
+        assert!(delete_series(&site, &[]).await.contains(": finished at "));
+        let [_store, query] = site.serve(&[]).await;
+        let time = ((DAYS.maxt + 1) / 1_000).to_string();
+        let expected = (24 * 60 - 1 + if range.len() == 2 { 10 * 60 + 8 } else { 0 }).to_string();
+        for text in ["sum_over_time(cost[3d])", "sum(sum_over_time(cost[3d]))"] {
+            for resolution in ["0s", "5m", "1h"] {
+                let answer =
+                    query.query(text, &[("time", &time), ("max_source_resolution", resolution)]).await.unwrap();
+                assert_eq!(answer.vector()[0].1, expected, "{text} {resolution} {range:?}");
+            }
+        }
     }
 }
 

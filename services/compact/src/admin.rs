@@ -1,18 +1,23 @@
 //! `/api/v1/admin/tsdb/delete_series`, as in Prometheus.
 
 use crate::config::WebFlags;
+use crate::cut_points;
 use crate::deletion::request;
+use crate::group::HOUR;
 use crate::web::refuse;
-use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
+use axum::{Json, Router};
 use farview_block::deletions::Request;
+use farview_block::{BlockError, Inventory};
 use farview_model::TimeRange;
 use farview_model::error::with_causes;
 use farview_objstore::Bucket;
+use serde_json::json;
+use std::collections::BTreeSet;
 use url::form_urlencoded;
 
 /// Returns the route. It explains the flag if it is disabled.
@@ -42,13 +47,32 @@ async fn delete(
         Ok(requests) => requests,
         Err(error) => return refuse(StatusCode::BAD_REQUEST, &with_causes(error.as_ref())),
     };
+    let warnings = match warnings(&bucket, &requests).await {
+        Ok(warnings) => warnings,
+        Err(error) => return refuse(StatusCode::BAD_GATEWAY, &error.to_string()),
+    };
     for request in requests {
         if let Err(error) = request.write(&bucket).await {
             return refuse(StatusCode::BAD_GATEWAY, &error.to_string());
         }
         tracing::info!(id = %request.id, "accepted a deletion of series");
     }
-    StatusCode::NO_CONTENT.into_response()
+    if warnings.is_empty() {
+        return StatusCode::NO_CONTENT.into_response();
+    }
+    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    Json(json!({"status": "success", "warnings": warnings})).into_response()
+}
+
+/// Describes the downsampled data that these requests delete beyond their range, which they have in common.
+async fn warnings(bucket: &Bucket, requests: &[Request]) -> Result<BTreeSet<String>, BlockError> {
+    let is_cut = |time: i64| time > 0 && time % HOUR != 0 && time < bucket.now() - HOUR;
+    let mut ranges = requests.iter().map(|request| request.deletion.range);
+    if !ranges.any(|range| is_cut(range.mint) || is_cut(range.maxt + 1)) {
+        return Ok(BTreeSet::new());
+    }
+    let inventory = Inventory::read(bucket).await?;
+    Ok(requests.iter().flat_map(|request| cut_points::warnings(&inventory, &request.deletion)).collect())
 }
 
 fn requests(parameters: &[(String, String)], grace: i64, now: i64) -> anyhow::Result<Vec<Request>> {

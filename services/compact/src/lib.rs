@@ -19,6 +19,7 @@ mod cancel;
 mod claim;
 mod cleanup;
 mod config;
+mod cut_points;
 mod deletion;
 mod downsampling;
 mod examined;

@@ -89,11 +89,20 @@ pub(crate) enum Task {
     /// Merge or downsample blocks.
     Plain,
     /// Write one block again without some series.
-    Remove(Box<(Removal, Findings)>, Removed),
+    Remove(Rewrite, Removed),
     /// Make a roll-up. The inputs are in another folder, and stay.
     RollUp(Box<RollUp>, Arc<Description>),
     /// Merge roll-ups.
     Join(Arc<Description>),
+}
+
+/// The way in which a block loses series.
+#[derive(Debug, Clone)]
+pub(crate) enum Rewrite {
+    /// Its other samples are copied.
+    Copy(Box<(Removal, Findings)>),
+    /// It is made again from this finer block, which has lost them already. See [`crate::cut_points`].
+    Downsample(Arc<farview_block::BlockMeta>),
 }
 
 impl Plan {

@@ -3,9 +3,10 @@
 //! Each block is examined once for each deletion, and for each change of its expired selectors. If it has nothing to remove, it gets the
 //! object `removed-<id>`. Otherwise it is replaced by a block whose `meta.json` has the ID.
 
+use crate::cut_points::{is_finer_copy, widened};
 use crate::examined::{is_done, may_contain};
 use crate::group::{FORTNIGHT, GroupKey, labels, range_end};
-use crate::plan::{Kind, Plan, Planner, SILENCE, Task};
+use crate::plan::{Kind, Plan, Planner, Rewrite, SILENCE, Task};
 use crate::retention::Rule;
 use crate::schedule::{Compactor, Round};
 use crate::storage::{BucketStorage, Storage};
@@ -90,8 +91,24 @@ impl Pending<'_> {
             .collect()
     }
 
+    /// Returns the block from which this one is made again, if a deletion cuts through its points.
+    fn finer<'b>(&self, block: &FetchedBlock, all: impl Iterator<Item = &'b FetchedBlock>) -> Option<&'b FetchedBlock> {
+        let is_cut = self.removal.deletions.iter().any(|deletion| widened(&block.meta, deletion).is_some());
+        let copies =
+            is_cut.then_some(all).into_iter().flatten().filter(|other| is_finer_copy(&other.meta, &block.meta));
+        copies.max_by_key(|other| other.meta.resolution())
+    }
+
     /// Returns the plan that writes the block again.
-    fn plan(self, key: &GroupKey, block: &FetchedBlock, findings: Findings, due: &Due<'_>) -> Plan {
+    fn plan(
+        mut self,
+        (key, block): (&GroupKey, &FetchedBlock),
+        finer: Option<&FetchedBlock>,
+        findings: Findings,
+        due: &Due<'_>,
+    ) -> Plan {
+        // The next round removes the expired series.
+        self.retention.take_if(|_| finer.is_some());
         let found = self.requests.iter().zip(&findings.deleted).filter(|(_, is_found)| **is_found);
         let deletions: BTreeSet<BlockId> = found.map(|(request, _)| request.id).collect();
         let removed = Removed {
@@ -102,7 +119,11 @@ impl Pending<'_> {
         };
         // The unit is the one in which the block would be merged.
         let labels = if key.resolution == 0 { &key.labels } else { labels(&block.meta) }.clone();
-        let task = Task::Remove(Box::new((self.removal, findings)), removed);
+        let rewrite = match finer {
+            Some(finer) => Rewrite::Downsample(Arc::clone(&finer.meta)),
+            None => Rewrite::Copy(Box::new((self.removal, findings))),
+        };
+        let task = Task::Remove(rewrite, removed);
         Plan { kind: Kind::Compact, labels, resolution: key.resolution, inputs: vec![block.clone()], task }
     }
 }
@@ -162,16 +183,19 @@ impl Compactor<BucketStorage, BlockWorker> {
             |id: &BlockId| !planner.aside.contains(id) || view.exempt.contains(id) && !view.aside.contains_key(id);
         let blocks = view.groups.iter().flat_map(|(key, group)| group.blocks.iter().map(move |block| (key, block)));
         let blocks: Vec<_> = blocks.filter(|(_, block)| is_readable(&block.meta.ulid)).collect();
-        for (key, block) in blocks {
+        for &(key, block) in &blocks {
             let pending = planner.pending(key, block, due);
-            if pending.ids().is_empty() {
+            let finer = pending.finer(block, blocks.iter().map(|(_, other)| *other));
+            let awaits_finer =
+                finer.is_some_and(|finer| due.requests.iter().any(|request| may_contain(finer, request)));
+            if pending.ids().is_empty() || awaits_finer {
                 continue;
             }
             let step = self.stop.run_until_cancelled(self.examine(block, &pending)).await;
             round = round.plus(match step {
                 None => break,
                 Some(Ok(findings)) if findings.is_any() && due.is_outdated().await => return Round { again: 1, ..round },
-                Some(Ok(findings)) if findings.is_any() => self.work_once(view, &pending.plan(key, block, findings, due), &mut taken).await,
+                Some(Ok(findings)) if findings.is_any() => self.work_once(view, &pending.plan((key, block), finer, findings, due), &mut taken).await,
                 Some(Ok(_)) => Round { done: 1, ..Round::default() },
                 Some(Err(error)) => {
                     tracing::warn!(block = %block.meta.ulid, error = with_causes(error.as_ref()), "cannot search the block for deleted or expired series");

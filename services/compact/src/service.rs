@@ -6,6 +6,7 @@ mod cleanup;
 
 use crate::cancel::needed_for_rollups;
 use crate::claim::mark_deleted;
+use crate::cut_points;
 use crate::examined::may_contain;
 use crate::group::HOUR;
 use crate::plan::{Kind, Plan, Task};
@@ -156,7 +157,7 @@ impl Service {
     }
 
     /// Returns the IDs of the requests that cannot be applied to roll-ups: those that select by a label which roll-ups lack, and those with a
-    /// start, because counters keep their growth across the gap.
+    /// start, because counters keep their growth across the gap. An end within a roll-up can cut through its points.
     fn edits(&self, requests: &[Request], rollups: &View) -> BTreeSet<BlockId> {
         let existing = rollups
             .fetched
@@ -173,7 +174,11 @@ impl Service {
         let names_one =
             |request: &&Request| request.deletion.matchers.iter().any(|matcher| lacking.contains(matcher.name()));
         let leaves_gap = |request: &Request| request.deletion.range.mint > 0;
-        requests.iter().filter(|request| names_one(request) || leaves_gap(request)).map(|request| request.id).collect()
+        let cuts_point = |request: &Request| {
+            rollups.fetched.blocks.values().any(|block| cut_points::widened(&block.meta, &request.deletion).is_some())
+        };
+        let edits = requests.iter().filter(|request| names_one(request) || leaves_gap(request) || cuts_point(request));
+        edits.map(|request| request.id).collect()
     }
 
     async fn roll_up(&self, view: &View, rolling: &Rolling, requests: &[Request]) -> anyhow::Result<Round> {

@@ -1,6 +1,6 @@
 //! Creates blocks with the compaction library.
 
-use crate::plan::{Kind, Plan, Task};
+use crate::plan::{Kind, Plan, Rewrite, Task};
 use crate::work::{Cause, Failure, Worker, replicas};
 use farview_block::BlockId;
 use farview_compaction::{CompactionError, Input, Options, Progress, Written, downsample, merge, remove, roll_up};
@@ -22,7 +22,10 @@ impl Worker for BlockWorker {
         let inputs = plan.inputs.iter().zip(replicas(plan));
         let inputs = inputs.map(|(block, replica)| Input { meta: Arc::clone(&block.meta), replica }).collect();
         let written = match (&plan.task, plan.inputs.first().map(|block| Arc::clone(&block.meta))) {
-            (Task::Remove(what, _), Some(input)) => {
+            (Task::Remove(Rewrite::Downsample(finer), _), _) => {
+                downsample(bucket, Arc::clone(finer), id, plan.resolution, options, progress).await
+            }
+            (Task::Remove(Rewrite::Copy(what), _), Some(input)) => {
                 remove(bucket, input, id, (**what).clone(), options, progress).await
             }
             (Task::RollUp(what, _), _) => roll_up(bucket, inputs, id, (**what).clone(), options, progress).await,

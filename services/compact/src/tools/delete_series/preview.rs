@@ -1,12 +1,13 @@
 //! Shows the series, streams and times that a deletion matches. It reads the indexes, in the coarsest resolution of each time.
 
+use crate::cut_points;
 use crate::group::{LabelMap, labels, show};
 use farview_block::inventory::needed::{Condition, Question, Stream};
 use farview_block::{BlockKind, FetchedBlock, Inventory};
 use farview_bootstrap::progress;
 use farview_compaction::{Matched, Options, Removal, examine};
-use farview_model::downsampled::{Resolutions, whole_windows};
-use farview_model::time::{rfc3339, rfc3339_seconds};
+use farview_model::downsampled::Resolutions;
+use farview_model::time::rfc3339_seconds;
 use farview_model::{Deletion, Labels, Matcher, TimeRange};
 use farview_objstore::Bucket;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,23 +52,6 @@ fn blocks<'a>(inventory: &'a Inventory, deletion: &Deletion) -> Vec<&'a FetchedB
         let condition = |at: usize| if blocks[at].is_intact() { Condition::Readable } else { Condition::Unreadable };
         let stream = Stream::new(&Vec::from_iter(blocks.iter().map(|block| &*block.meta)));
         all.extend(stream.needed(question, condition).into_iter().map(|need| blocks[need.block]));
-    }
-    all
-}
-
-/// Returns the times that a deletion takes from downsampled blocks, for each resolution in which they exceed its range.
-fn widened(inventory: &Inventory, deletion: &Deletion) -> BTreeMap<i64, TimeRange> {
-    let mut all = BTreeMap::new();
-    for (_, block) in inventory.described().filter(|(entry, _)| entry.state.is_in_use()) {
-        let range = block.meta.range();
-        let whole = whole_windows(deletion.range, block.meta.resolution()).intersect(range);
-        if block.meta.external_labels().strip(&deletion.matchers).is_some()
-            && !whole.is_empty()
-            && whole != deletion.range.intersect(range)
-        {
-            let known = all.entry(block.meta.resolution()).or_insert(whole);
-            *known = known.union(whole);
-        }
     }
     all
 }
@@ -125,16 +109,8 @@ pub(super) async fn print(
             matcher.name()
         )?;
     }
-    for (resolution, whole) in widened(inventory, deletion).into_iter().filter(|_| is_any) {
-        let [from, until] = [whole.mint, whole.maxt].map(rfc3339);
-        let start = if whole.mint < deletion.range.mint { format!(" from {from}") } else { String::new() };
-        let end = if whole.maxt > deletion.range.maxt { format!(" until {until}") } else { String::new() };
-        writeln!(
-            out,
-            "warning: points of {} minutes cannot be split, so these downsampled data are deleted{start}{end}; \
-             to keep such a point, leave its whole time out of --min-time and --max-time, which both belong to the range",
-            resolution / 60_000
-        )?;
+    for warning in cut_points::warnings(inventory, deletion).into_iter().filter(|_| is_any) {
+        writeln!(out, "warning: {warning}")?;
     }
     let is_total = |rollup: &&farview_block::rollups::Rollup| {
         // A total cannot be made again if any of its pods has expired.
