@@ -286,6 +286,9 @@ impl Shipper {
 
     async fn try_pass(&mut self, labels: &Labels, shipped: &mut Shipped) -> Result<(), BlockError> {
         let (local, corrupted) = self.local_blocks()?;
+        // A user asks for all blocks with the tool for uploads, or by removing the state file.
+        let wants_all = self.config.source.0 == Source::BUCKET_UPLOAD
+            || self.state_path().is_some_and(|path| !path.exists() && !self.is_reconciled);
         if !self.is_initialised {
             stage::clear(&self.config);
             self.uploaded = self.read_state();
@@ -318,7 +321,12 @@ impl Shipper {
             let id = block.meta.ulid;
             let range = block.meta.range();
             let is_stopped = first_error.is_some() && !self.config.allow_out_of_order;
-            match holdings.choose(&block.meta, labels, self.config.upload_compacted) {
+            let mut choice = holdings.choose(&block.meta, labels, self.config.upload_compacted);
+            if matches!(choice, Choice::Upload(_)) && !wants_all && self.undoes_deletion(&holdings, &block.meta).await?
+            {
+                choice = Choice::LeaveOut(LeftOutReason::UndoesDeletion);
+            }
+            match choice {
                 Choice::Present => {
                     self.uploaded.insert(id);
                     shipped.present += 1;
@@ -356,6 +364,18 @@ impl Shipper {
             .compacted_done
             .set(i64::from(self.config.upload_compacted && shipped.backlog == 0 && refused.is_none()));
         first_error.or_else(|| refused.cloned().map(BlockError::LeftOut)).map_or(Ok(()), Err)
+    }
+
+    /// Returns whether Prometheus has merged late samples with a block from which the bucket has removed series for good. A deletion that is
+    /// still open applies to the new block too.
+    async fn undoes_deletion(&self, holdings: &Holdings, meta: &BlockMeta) -> Result<bool, BlockError> {
+        let applied = holdings.deletions_from(meta);
+        if applied.is_empty() {
+            return Ok(false);
+        }
+        let open = crate::deletions::read(&self.bucket, crate::deletions::OPEN, &[]).await?;
+        let open = open.requests.iter().map(|request| request.id).chain(open.cancelled());
+        Ok(!applied.is_subset(&open.map(Some).collect()))
     }
 
     /// Returns the blocks that the bucket may lack. Blocks that Prometheus made from uploaded blocks count as uploaded.

@@ -1,10 +1,11 @@
 //! Uploads the blocks of a real Prometheus server to a real S3-compatible server.
 
+use farview_block::deletions::Request;
 use farview_block::{
     BlockId, BlockMeta, LeftOutReason, MetaFetcher, Parent, Provenance, RepeatUploads, Restored, Shipper,
     ShipperConfig, ShipperMetrics, Source, list,
 };
-use farview_model::Labels;
+use farview_model::{Deletion, Labels, Matcher, TimeRange};
 use farview_objstore::{Bucket, BucketConfig, BucketMetrics};
 use farview_testkit::prometheus::{Prometheus, Version};
 use farview_testkit::s3::{Fault, S3Server};
@@ -530,5 +531,36 @@ async fn a_merged_block_does_not_bring_back_deleted_series_after_a_restore() {
         std::fs::remove_file(setup.data.join("thanos.shipper.json")).unwrap();
         let uploaded = start().pass(&labels()).await.unwrap().uploaded;
         assert_eq!(uploaded, Vec::from_iter(is_deleted.then_some(merged.ulid)));
+    }
+}
+
+#[tokio::test]
+async fn late_samples_do_not_bring_back_the_series_of_a_finished_deletion() {
+    for is_open in [false, true] {
+        let setup = setup().await;
+        let bucket = setup.bucket();
+        let first = setup.local().remove(0);
+        let mut shipper = setup.shipper(|_| {});
+        shipper.pass(&labels()).await.unwrap();
+        let request = Request::new(Deletion { matchers: vec![Matcher::equal("a", "b")], range: TimeRange::ALL }, 1, 1);
+        if is_open {
+            request.write(&bucket).await.unwrap();
+        }
+        let blocks = setup.folder.path().join("blocks");
+        let old = BlockMeta::read(&blocks.join(first.ulid.to_string())).unwrap();
+        let mut new = BlockMeta { ulid: BlockId::generate(), ..old.clone() };
+        Provenance { deletions: [request.id].into(), ..Provenance::default() }.store(&mut new);
+        replace(&blocks, &old, &new);
+
+        let merged = merge(&setup, &first, BlockId::generate());
+        assert_eq!(shipper.pass(&labels()).await.unwrap().uploaded, Vec::from_iter(is_open.then_some(merged.ulid)));
+        let mut restarted = setup.shipper(|_| {});
+        assert!(restarted.pass(&labels()).await.unwrap().uploaded.is_empty());
+        let named: Vec<_> = restarted.left_out().map(|left| (left.block, left.reason)).collect();
+        assert_eq!(named, Vec::from_iter((!is_open).then_some((merged.ulid, LeftOutReason::UndoesDeletion))));
+
+        std::fs::remove_file(setup.data.join("thanos.shipper.json")).unwrap();
+        let uploaded = setup.shipper(|_| {}).pass(&labels()).await.unwrap().uploaded;
+        assert_eq!(uploaded, Vec::from_iter((!is_open).then_some(merged.ulid)));
     }
 }

@@ -66,6 +66,20 @@ impl Holdings {
         own.any(|other| !Provenance::of(other).deletions.is_empty() || former_sources(other).next().is_some())
     }
 
+    /// Returns the deletions that have removed series from the blocks with sources of a local block. A tool that rewrites blocks has no ID.
+    pub(super) fn deletions_from(&self, meta: &BlockMeta) -> BTreeSet<Option<BlockId>> {
+        let is_source = |id: &BlockId| meta.compaction.sources.contains(id);
+        let mut found = BTreeSet::new();
+        for other in self.blocks.iter().filter(|other| other.range().overlaps(meta.range())) {
+            if former_sources(other).any(|id| is_source(&id)) {
+                found.insert(None);
+            } else if other.compaction.sources.iter().any(is_source) {
+                found.extend(Provenance::of(other).deletions.into_iter().map(Some));
+            }
+        }
+        found
+    }
+
     /// Decides about a block of a server with the external labels `labels`.
     pub(super) fn choose(&self, meta: &BlockMeta, labels: &Labels, upload_compacted: bool) -> Choice {
         if self.has(meta) {

@@ -29,7 +29,7 @@ pub enum Reason {
     Gap,
     /// It was uploaded, and the bucket no longer has it.
     Vanished,
-    /// The bucket has lost a part of it, and series were deleted from the other part.
+    /// The bucket lacks a part of it, and series were deleted from the other part.
     UndoesDeletion,
 }
 
@@ -56,7 +56,7 @@ impl fmt::Display for LeftOut {
                 "the bucket has lost it since its upload; restore a backup, or else remove thanos.shipper.json from the data folder and restart the sidecar",
             ),
             Reason::UndoesDeletion => f.write_str(
-                "the bucket has lost a part of it, but an upload would bring back deleted series; to upload it, remove thanos.shipper.json from the data folder, restart the sidecar, and delete these series again",
+                "the bucket lacks a part of it, but an upload would bring back deleted series; to upload it, remove thanos.shipper.json from the data folder, restart the sidecar, and delete these series again",
             ),
             Reason::Gap => f.write_str(
                 "Prometheus deleted them while the sidecar was stopped; give Prometheus a retention that outlasts outages of the sidecar",
