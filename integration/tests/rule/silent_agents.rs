@@ -1,9 +1,9 @@
 //! Tests which alerts end while one agent of a sender is silent.
 
 use super::bucket::{push, scrapes};
-use super::{arrival, now, rule_arguments};
+use super::{addresses, arrival, now, rule_arguments, start};
 use farview_integration::alerts::{Inbox, Received};
-use farview_integration::process::http;
+use farview_integration::process::{Answer, http};
 use farview_model::{Labels, STALE_NAN_BITS, Series};
 use std::collections::BTreeSet;
 
@@ -75,10 +75,11 @@ async fn an_alert_ends_beside_a_silent_agent_only_if_a_running_one_answers_for_i
     let pending =
         labels.filter(|labels| labels["alertname"] == "Pending").map(|labels| labels["instance"].as_str().unwrap());
     assert_eq!(BTreeSet::from_iter(pending), ["cut-off", "failing"].into());
-    // `Brief` ends before its series is overdue, and is reopened.
+    // `Brief` would end before its series is overdue.
     for name in ["Rare", "Brief"] {
         arrival(&inbox, name, 0, |alert| alert.is_firing() && alert.annotations.get("missing_data").is_some()).await;
     }
+    assert!(inbox.named("Brief").iter().all(Received::is_firing));
     assert!(inbox.named("Healed").iter().all(|alert| alert.annotations.get("missing_data").is_none()));
     push(&url, &[series("c", "up", "cut-off", afterwards(1.0)), series("c", "hot", "cut-off", afterwards(0.0))]).await;
     for name in ["Hot", "Recorded"] {
@@ -93,7 +94,11 @@ async fn the_backlog_of_an_agent_without_a_replica_label_corrects_the_alerts() {
         {alert: Pending, expr: 'hot > 0', for: 1h},
         {alert: Stale, expr: 'hot > 0 and on () vector(time()) > END', for: 35s},
         {alert: Unseen, expr: 'failed > 0'},
-        {alert: Seen, expr: 'brief > 0'}]}]";
+        {alert: Seen, expr: 'brief > 0'},
+        {record: 'instance:failed', expr: 'max by (cluster, instance) (failed or 0 * up)'},
+        {record: 'cluster:failed', expr: 'sum by (cluster) (instance:failed)'},
+        {alert: UnseenRecorded, expr: 'cluster:failed > 0'}]},
+        {name: b, query_offset: 3m, rules: [{alert: UnseenInRange, expr: 'max_over_time(cluster:failed[1h]) > 0'}]}]";
     let dir = tempfile::tempdir().unwrap();
     let inbox = Inbox::start(None).await.unwrap();
     // The ruler reaches this time in 15 to 30 seconds.
@@ -127,7 +132,12 @@ async fn the_backlog_of_an_agent_without_a_replica_label_corrects_the_alerts() {
     };
     let pushed = now();
     push(&url, &[backlog("up", [1.0, 1.0]), backlog("hot", [0.0, 1.0]), backlog("failed", [1.0, 0.0])]).await;
-    assert!(arrival(&inbox, "Unseen", 0, Received::is_firing).await.arrived >= pushed);
+    for name in ["Unseen", "UnseenRecorded", "UnseenInRange"] {
+        assert!(arrival(&inbox, name, 0, Received::is_firing).await.arrived >= pushed);
+    }
+    // The present reads the corrected results too.
+    let goes_on = format!("timestamp(ALERTS{{alertname='UnseenInRange'}}) > {}", now() / 1_000 - 175);
+    all.until(&goes_on, &[], "the alert over a range", |answer| !answer.vector().is_empty()).await.unwrap();
     let has_restarted = async || {
         let alerts = all.get("/rule/api/v1/alerts", &[]).await.unwrap().json;
         let pending = alerts["data"]["alerts"].as_array().unwrap().iter();
@@ -147,4 +157,46 @@ async fn the_backlog_of_an_agent_without_a_replica_label_corrects_the_alerts() {
     all.ready().await.unwrap();
     arrival(&inbox, "Seen", restarted, |alert| !alert.is_firing()).await;
     assert!(inbox.named("Seen").iter().all(|alert| !alert.is_firing() || alert.arrived < pushed));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_on_a_range_is_not_resolved_before_the_silence_of_its_sender_can_be_known() {
+    const RULES: &str = "groups: [{name: a, rules: [{alert: Hot, expr: 'last_over_time(hot[6s]) > 0'}]}]";
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let (receiver, url) = crate::receive::start_all(dir.path(), &["--no-farview.compaction"]).await;
+    let began = now();
+    let history = || scrapes(began - 20 * 60_000, began).into_iter().map(|time| (time, 1.0));
+    push(&url, &["cooled", "hot"].map(|instance| series("a", "up", instance, history()))).await;
+    let is_steady = |answer: &Answer| answer.json["infos"].to_string().contains("scrapes are pushed");
+    receiver.until("farview:rule_probe", &[], "a steady sender", is_steady).await.unwrap();
+    let mut flags = rule_arguments(dir.path(), RULES, &inbox);
+    flags.extend([format!("--query={}", receiver.http), format!("--data-dir={}/ruler", dir.path().display())]);
+    let _ruler = start(dir.path(), "rule", addresses(), &flags).await;
+    let scrape = async |cooled: f64| {
+        let time = now();
+        let values = [("up", "cooled", 1.0), ("up", "hot", 1.0), ("hot", "cooled", cooled), ("hot", "hot", 1.0)];
+        push(&url, &values.map(|(metric, instance, value)| series("a", metric, instance, [(time, value)].into_iter())))
+            .await;
+    };
+    let of = |instance: &str| {
+        Vec::from_iter(inbox.named("Hot").into_iter().filter(|one| one.labels["instance"] == instance))
+    };
+    let fires = async || {
+        scrape(1.0).await;
+        !of("hot").is_empty() && !of("cooled").is_empty()
+    };
+    farview_testkit::until("both alerts fire", fires).await;
+    // An alert that has ended rightly is resolved while the sender goes on.
+    let has_ended = async || {
+        scrape(0.0).await;
+        of("cooled").iter().any(|alert| !alert.is_firing())
+    };
+    farview_testkit::until("one alert has ended", has_ended).await;
+    let stopped = now();
+    for time in [stopped + 35_000, stopped + 70_000] {
+        arrival(&inbox, "Hot", time, |alert| alert.labels["instance"] == "hot").await;
+    }
+    assert!(of("hot").iter().all(Received::is_firing), "{:?}", of("hot"));
+    assert!(of("cooled").iter().all(|alert| alert.arrived < stopped || !alert.is_firing()));
 }

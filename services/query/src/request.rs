@@ -6,9 +6,10 @@ mod tenancy;
 use crate::endpoints::timeline::Timeline;
 use crate::endpoints::{Api, Endpoint, EndpointCriteria};
 use crate::ledger::Missing;
+use crate::select::attached::AttachedSeries;
 use farview_model::rollup::is_about_expiry;
 use farview_model::time::unix_millis;
-use farview_model::{Budget, ErrorKind, Labels, Matcher, Reservation, Series, TimeRange};
+use farview_model::{Budget, ErrorKind, Labels, Matcher, Reservation, TimeRange};
 use farview_storeapi::fingerprints::hash;
 use farview_storeapi::status::MESSAGE_SIZE;
 use farview_storeapi::{Cause, MissingData, Notice, PartialResponse, StoreError, notice};
@@ -47,7 +48,7 @@ pub(crate) struct QueryRun {
     /// The value of [`farview_facts::ruler::METRICS_HEADER`].
     pub(crate) ruler_metrics: Option<u64>,
     /// The series that a ruler has sent along with its query.
-    pub(crate) attached: Arc<[Series]>,
+    pub(crate) attached: Arc<[AttachedSeries]>,
     /// The time at which the evaluation began, in Unix ms.
     pub(crate) began: i64,
     /// Start of the time in which the evaluation only waits for endpoints. `None` while it computes.

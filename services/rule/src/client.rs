@@ -68,6 +68,8 @@ pub(crate) struct Query<'a> {
     pub(crate) ruler: Option<(&'static str, &'a str)>,
     /// The value of [`attached::PARAMETER`].
     pub(crate) attached: Option<&'a str>,
+    /// The value of [`attached::CORRECTIONS`].
+    pub(crate) corrections: Option<&'a str>,
     /// The values of [`attached::OF_RULERS`].
     pub(crate) unstored: &'a [String],
 }
@@ -85,6 +87,7 @@ impl<'a> Query<'a> {
             max_bytes: usize::MAX,
             ruler: None,
             attached: None,
+            corrections: None,
             unstored: &[],
         }
     }
@@ -439,7 +442,11 @@ impl Client {
     }
 
     fn method(&self, query: Query<'_>) -> Method {
-        if query.attached.is_some() && !self.only_prometheus_params { Method::POST } else { self.method.clone() }
+        if query.attached.or(query.corrections).is_some() && !self.only_prometheus_params {
+            Method::POST
+        } else {
+            self.method.clone()
+        }
     }
 
     fn parameters(&self, query: Query<'_>) -> Vec<(&'static str, String)> {
@@ -452,6 +459,7 @@ impl Client {
         if !self.only_prometheus_params {
             parameters.extend([("dedup", "true".to_owned()), ("partial_response", "true".to_owned())]);
             parameters.extend(query.attached.map(|series| (attached::PARAMETER, series.to_owned())));
+            parameters.extend(query.corrections.map(|series| (attached::CORRECTIONS, series.to_owned())));
             parameters.extend(query.unstored.iter().map(|selector| (attached::OF_RULERS, selector.clone())));
             // VictoriaMetrics would answer for a time 30 seconds earlier, and takes the step of an instant query for its lookback.
             parameters.push(("nocache", "1".to_owned()));

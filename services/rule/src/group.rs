@@ -15,6 +15,8 @@
 //! missed.
 
 mod catch_up;
+mod corrections;
+mod early_ends;
 mod edits;
 mod evaluation;
 mod held;

@@ -186,7 +186,7 @@ impl Metrics {
             with_warnings: self.with_warnings.get_or_create_owned(&[labels[1].clone()]),
             iterations: all.iterations.get_or_create_owned(&labels),
             missed: all.missed.get_or_create_owned(&labels),
-            missed_until: AtomicI64::new(0),
+            missed_until: Arc::default(),
             last_time: all.last_time.get_or_create_owned(&labels),
             last_duration: all.last_duration.get_or_create_owned(&labels),
             last_samples: all.last_samples.get_or_create_owned(&labels),
@@ -214,6 +214,7 @@ impl Metrics {
 }
 
 /// The metrics of one group.
+#[derive(Clone)]
 pub(crate) struct GroupMetrics {
     pub(crate) evaluations: Counter,
     pub(crate) failures: Counter,
@@ -222,7 +223,7 @@ pub(crate) struct GroupMetrics {
     iterations: Counter,
     missed: Counter,
     /// The last time that is counted in `missed`, in ms.
-    missed_until: AtomicI64,
+    missed_until: Arc<AtomicI64>,
     last_time: Float,
     last_duration: Float,
     last_samples: Float,

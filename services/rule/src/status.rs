@@ -1,10 +1,12 @@
 //! The status of a group. The API, other groups and the task that keeps alerts alive read it.
 
+pub(crate) mod corrections;
 pub(crate) mod gaps;
 pub(crate) mod kept;
 
 use crate::book::Book;
 use crate::client::missing_input::MissingInput;
+use crate::status::corrections::Corrections;
 use crate::status::gaps::Gaps;
 use crate::status::kept::Kept;
 use farview_facts::Problem;
@@ -80,6 +82,7 @@ pub(crate) struct RuleStatus {
     pub(crate) cursor: Option<i64>,
     pub(crate) visible: Visible,
     pub(crate) kept: Kept,
+    pub(crate) corrections: Corrections,
     /// Whether it has yet to evaluate its past for lack of the journal.
     pub(crate) is_rebuilding: bool,
     /// The pending and firing alerts.

@@ -2,6 +2,7 @@
 
 use super::{Settings, error::ApiError};
 use crate::request::{QueryRun, Tenant};
+use crate::select::attached::AttachedSeries;
 use axum::extract::{ConnectInfo, FromRequest, Request};
 use axum::http::{HeaderMap, header};
 use farview_bootstrap::{Grant, WholeQuery};
@@ -252,12 +253,16 @@ impl Params {
             self.duration("timeout")?.map_or(settings.timeout, |millis| Duration::from_millis(millis.max(0) as u64));
         let tenant = self.tenant(settings)?;
         let timeout = timeout.min(settings.timeout);
-        let attached = self.get(attached::PARAMETER).map(attached::decode).transpose();
-        let attached = attached.map_err(|error| ApiError::parameter(attached::PARAMETER, error))?;
+        let mut attached = Vec::new();
+        for (name, is_correction) in [(attached::PARAMETER, false), (attached::CORRECTIONS, true)] {
+            let all =
+                self.get(name).map(attached::decode).transpose().map_err(|error| ApiError::parameter(name, error))?;
+            attached.extend(all.into_iter().flatten().map(|series| AttachedSeries { series, is_correction }));
+        }
         let mut run = QueryRun::new(partial, replica_labels, store_matchers, tenant, timeout, budget);
         if let Some(run) = Arc::get_mut(&mut run) {
             run.is_outermost = true;
-            run.attached = attached.unwrap_or_default().into();
+            run.attached = attached.into();
             run.ruler_metrics = self.headers.get(METRICS_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
         }
         Ok(run)

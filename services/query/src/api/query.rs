@@ -12,6 +12,7 @@ use crate::evaluate::evaluated::{Details, Evaluated};
 use crate::evaluate::querier::ExplainSource;
 use crate::evaluate::query::{Query, When};
 use crate::request::{Notes, with_reservation};
+use crate::select::attached::AttachedSeries;
 use axum::extract::State;
 use axum::http::HeaderValue;
 use axum::response::Response;
@@ -183,6 +184,7 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, resolutions:
         if results.is_empty() {
             return Ok(response::json(&json!({"resultType": "vector", "result": []}), &run.notes()));
         }
+        let results = results.into_iter().map(|series| AttachedSeries { series, is_correction: false });
         request.attached = request.attached.iter().cloned().chain(results).collect();
     }
     let bypass = bypass.or((!request.attached.is_empty()).then_some("a ruler has attached series"));

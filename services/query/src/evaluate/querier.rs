@@ -147,7 +147,7 @@ impl SeriesStream for FanoutStream {
         self.held = held;
         let mut series = series.unwrap_or_default();
         if is_end || !series.is_empty() {
-            self.attached.add_to(&mut series);
+            self.attached.add_to(&mut series).map_err(source_error)?;
         }
         if is_end && series.is_empty() {
             return Ok(None);

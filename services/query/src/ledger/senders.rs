@@ -9,9 +9,10 @@
 //! target. With 20 targets and an interval of a minute, one of them is due every three seconds.
 
 use super::{EndpointCriteria, Ledger, Missing};
+use farview_facts::ruler::PROBE_METRIC;
 use farview_model::time::{IN_MEMORY_FOR, rfc3339_seconds, unix_millis};
-use farview_model::{Labels, METRIC_NAME, TimeRange, TimeSet};
-use farview_storeapi::{Abandoned, SenderInfo};
+use farview_model::{Labels, METRIC_NAME, TimeRange, TimeSet, metric_of};
+use farview_storeapi::{Abandoned, Notice, SenderInfo, notice};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -269,6 +270,13 @@ impl Ledger {
                 self.senders.entry(name.clone()).or_insert_with(|| sender.clone());
             }
         }
+    }
+
+    /// Tells a ruler that there are steady senders, if the request is its probe.
+    pub(crate) fn senders_hint(&self, criteria: &EndpointCriteria<'_>) -> Option<Notice> {
+        let is_steady = |sender: &Sender| sender.last_scrape.is_some() && sender.labels.get(METRIC_NAME).is_none();
+        (metric_of(criteria.matchers) == Some(PROBE_METRIC) && self.senders.values().any(is_steady))
+            .then(|| Notice::info(notice::STEADY_SENDERS))
     }
 
     /// Returns the senders whose outstanding samples may match a request.

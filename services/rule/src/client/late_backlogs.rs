@@ -2,14 +2,14 @@
 
 use super::{Client, Query};
 use crate::clock::now;
+use farview_facts::ruler::PROBE_METRIC;
 use farview_model::TimeRange;
+use farview_storeapi::notice;
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-/// The name of a recorded metric that no rule reads or writes. For others, the notice has later times too.
-const PROBE: &str = "farview:rule_probe";
 /// The time between two queries while a backlog is expected, and the number of these times between two others.
 const INTERVAL: Duration = Duration::from_secs(3);
 const IDLE_INTERVALS: u32 = 10;
@@ -25,6 +25,8 @@ struct State {
     arrived: i64,
     /// The times at which this process has learned of backlogs, each with the last scrape before these.
     news: Vec<(i64, i64)>,
+    /// Whether some sender pushes scrapes steadily.
+    has_senders: bool,
 }
 
 #[derive(Default)]
@@ -51,6 +53,11 @@ impl LateBacklogs {
         self.state.lock().news.iter().filter(|(learned, _)| is_due(*learned)).map(|(_, since)| *since).min()
     }
 
+    /// Returns whether there are senders, whose samples can be late.
+    pub(crate) fn are_possible(&self) -> bool {
+        self.state.lock().has_senders
+    }
+
     /// Asks again and again. Does not return.
     pub(crate) async fn watch(&self, client: &Client) {
         self.has_answer.notified().await;
@@ -58,9 +65,10 @@ impl LateBacklogs {
         loop {
             let asked = now();
             let lookback = (asked - answered).clamp(0, MAX_AGE) + COMPLETE_AFTER;
-            let answer = client.query(Query { lookback, ..Query::instant("probe", PROBE, asked) }).await;
+            let answer = client.query(Query { lookback, ..Query::instant("probe", PROBE_METRIC, asked) }).await;
             if let Ok(answer) = &answer {
                 answer.late_backlog.into_iter().for_each(|times| self.add(times, now()));
+                self.state.lock().has_senders = answer.notes.iter().any(|note| notice::quotes_steady_senders(note));
                 // A receiver that is away may know of further ones.
                 answered = if answer.missing.is_empty() { asked } else { answered };
             }

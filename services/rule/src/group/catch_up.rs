@@ -9,6 +9,7 @@
 //!
 //! The invariant: each result of a time up to the cursor is either stored or in a gap. It leaves the gap with complete data, or when it is too old.
 
+use super::corrections::correct_inputs;
 use super::evaluation::evaluate;
 use super::inputs;
 use super::rule::RuleRun;
@@ -72,9 +73,7 @@ impl RuleRun {
                 times.len(),
                 group.schedule.interval,
             );
-            if let Ok(mut steps) =
-                scope.shared.client.query_steps(Query { attached: prepared.attached.as_deref(), ..query }).await
-            {
+            if let Ok(mut steps) = scope.shared.client.query_steps(prepared.add_to(query)).await {
                 steps.iter_mut().for_each(|answer| inputs.correct(answer, &prepared, scope));
                 return Some(steps.into_iter().map(Ok).collect());
             }
@@ -269,17 +268,26 @@ impl RuleRun {
         steps.splice(..0, before);
         steps.extend((is_recording && ends_gap && until < cursor).then(|| with_affected(schedule.next(until))));
         let times: Vec<i64> = steps.iter().map(|(time, _)| *time).collect();
-        let Some(answers) = self.answers(scope, &times).await else {
+        let read_all = async {
+            let stored = Box::pin(self.stored_alerts(scope, &gap, &times)).await?;
+            let uncorrected = match self.is_of_backlog(&gap) {
+                true => Box::pin(correct_inputs(scope, self.number, until)).await?,
+                false => Vec::new(),
+            };
+            Some((self.answers(scope, &times).await?, stored, uncorrected))
+        };
+        let Some((answers, stored, uncorrected)) = read_all.await else {
             let left = schedule.times(first, until).map(|time| (time, gap.affected.clone())).collect();
             return self.gaps.fill(&gap, left, schedule.interval, now());
         };
-        let stored = Box::pin(self.stored_alerts(scope, &gap, &times)).await;
         let mut left = Vec::new();
         let mut results = Vec::new();
         // The state of an alert depends on all earlier times. If one of them lacks data, the later ones stay in the gap too.
         let previous = self.gaps.iter().find(|other| !is_recording && schedule.next(other.last) == first);
         let mut unsettled = previous.map(|other| gap.affected.intersection(&other.affected)).unwrap_or_default();
+        let uncorrected = self.affected_by(scope, &uncorrected);
         for ((time, affected), answer) in steps.into_iter().zip(answers) {
+            let affected = affected.union(&uncorrected);
             let mut affected = answer
                 .as_ref()
                 .map_or(AffectedResults::default(), |answer| affected.union(&self.affected_by(scope, &answer.missing)));

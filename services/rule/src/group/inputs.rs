@@ -3,7 +3,7 @@
 use super::scope::Scope;
 use crate::book::RuleEntry;
 use crate::client::missing_input::{BUCKET, MissingInput, RESULTS};
-use crate::client::{Answer, Failure};
+use crate::client::{Answer, Failure, Query};
 use crate::status::kept::as_series;
 use crate::status::{Health, RuleStatus};
 use farview_rules::{AffectedResults, Pattern, Sample, Strategy};
@@ -22,7 +22,9 @@ pub(super) struct Inputs {
     pub(super) missing_inputs: Vec<MissingInput>,
     /// The results that the query service does not have.
     samples: Vec<Sample>,
-    /// Whether some of these are not provisional, and wait for their destination.
+    /// The [corrections](super::corrections) of the stored results.
+    corrections: Vec<Sample>,
+    /// Whether some of `samples` are not provisional, and wait for their destination.
     has_unstored: bool,
     /// Whether they include all results that the journal may lack.
     replace_unstored: bool,
@@ -37,9 +39,23 @@ pub(super) struct Inputs {
 /// The series to send along with a query, and the warning to add to its answer.
 pub(super) struct Prepared {
     /// The value of [`Query::attached`](crate::client::Query::attached).
-    pub(super) attached: Option<String>,
+    attached: Option<String>,
+    /// The value of [`Query::corrections`](crate::client::Query::corrections).
+    corrections: Option<String>,
     /// See [`History::unreached`](crate::results::history::History::unreached).
-    pub(super) unreached: Option<MissingInput>,
+    unreached: Option<MissingInput>,
+}
+
+impl Prepared {
+    /// Returns a query with these series.
+    pub(super) fn add_to<'a>(&'a self, query: Query<'a>) -> Query<'a> {
+        Query { attached: self.attached.as_deref(), corrections: self.corrections.as_deref(), ..query }
+    }
+
+    /// Returns whether it changes neither the query nor its answer.
+    pub(super) fn is_empty(&self) -> bool {
+        self.attached.is_none() && self.corrections.is_none() && self.unreached.is_none()
+    }
 }
 
 impl Inputs {
@@ -50,7 +66,9 @@ impl Inputs {
             // They cannot be read when they are needed, because the destination fails then.
             drop(Box::pin(scope.shared.history.added_labels(scope.group())).await);
         }
-        Ok(Prepared { attached: self.attached(scope).await?, unreached })
+        let corrections = as_series(&self.corrections, |labels| Some(labels.clone()));
+        let corrections = (!corrections.is_empty()).then(|| attached::encode(&corrections));
+        Ok(Prepared { attached: self.attached(scope).await?, corrections, unreached })
     }
 
     async fn attached(&self, scope: &Scope) -> Result<Option<String>, Failure> {
@@ -164,7 +182,7 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
     found.reads_results = is_read;
     let unlisted_until =
         scope.shared.history.volume.as_ref().and_then(|volume| volume.unlisted_until(crate::clock::now()));
-    let Inputs { missing_inputs, samples, has_unstored, replace_stored, reads_unlisted, .. } = &mut found;
+    let Inputs { missing_inputs, samples, corrections, has_unstored, replace_stored, reads_unlisted, .. } = &mut found;
     for input in inputs(scope, reader, t, is_present) {
         let name = input.name;
         let kept = &input.status.kept;
@@ -174,6 +192,9 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
         // A selector with an offset finds the last result within the lookback.
         let earliest = needed_from.saturating_sub(if reach > 0 { LOOKBACK } else { 0 });
         *reads_unlisted |= unlisted_until >= Some(earliest.saturating_sub(scope.group().query_offset));
+        if let Some(first) = seen_from {
+            corrections.extend(input.status.corrections.between(first, input.newest).cloned());
+        }
         if is_output_behind {
             let count = samples.len();
             samples.extend(seen_from.into_iter().flat_map(|first| kept.written(first)).cloned());

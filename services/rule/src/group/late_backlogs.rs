@@ -1,8 +1,8 @@
 //! Evaluates an alerting rule again for samples that have arrived after it had gone on without them.
 //!
 //! Rules do not wait for one silent agent of a sender. Its backlog may show that a pending alert had healed, or that an incident has come and
-//! gone. So each alerting rule gets a [gap](super::catch_up) for the times of a late backlog. Stored results cannot be replaced, so that is of no
-//! use to a rule that reads them.
+//! gone. So each alerting rule gets a [gap](super::catch_up) for the times of a late backlog. The recorded series that it reads are
+//! [corrected](super::corrections) first.
 //!
 //! For example, a node is cut off from 12:00 to 12:30, and its disk is full from 12:10 to 12:20. That alert is sent at 12:30.
 //!
@@ -22,7 +22,9 @@ use std::collections::HashSet;
 /// The source of such a gap.
 const SOURCE: &str = "late backlog";
 /// Maximum age of the times that are evaluated again, in ms. Receivers know of a silent agent for no longer.
-const MAX_AGE: i64 = 3 * 3_600_000;
+pub(super) const MAX_AGE: i64 = 3 * 3_600_000;
+/// Time after its first evaluation for which a rule waits until its stored alerts can be read, in ms.
+const MAX_WAIT_FOR_ALERTS: i64 = 60_000;
 
 /// The alerts that `ALERTS` shows as firing at some evaluation times.
 #[derive(Default)]
@@ -44,29 +46,38 @@ impl StoredAlerts {
 }
 
 impl RuleRun {
+    /// Returns whether a late backlog is among the reasons of a gap. A gap that is joined with another one, or waits for a source, can get
+    /// the name of that source.
+    pub(super) fn is_of_backlog(&self, gap: &Gap) -> bool {
+        self.backlog_times.overlaps(TimeRange::new(gap.first, gap.last))
+            || gap.affected.patterns().iter().any(|pattern| &*pattern.source == SOURCE)
+    }
+
     /// Adds a gap for the late backlogs that have arrived since the last call.
     pub(super) fn add_late_backlogs(&mut self, scope: &Scope) {
         let entry = self.entry(scope);
         let group = scope.group();
-        let reads_scrapes = entry.selectors.iter().all(|selector| selector.recorded.is_none());
-        let applies = entry.rule.alerting.is_some() && reads_scrapes && group.strategy != Strategy::Warn;
+        let applies = entry.rule.alerting.is_some() && group.strategy != Strategy::Warn;
         let Some(cursor) = self.cursor().filter(|_| applies) else { return };
         let arrival = TimeRange::new(self.backlogs_until + 1, now());
         self.backlogs_until = arrival.maxt;
         if let Some(since) = scope.shared.client.late_backlogs.since(arrival) {
             let first = group.schedule.next((since + group.query_offset).max(cursor - MAX_AGE));
+            let earlier = if self.gaps.is_empty() { TimeRange::EMPTY } else { self.backlog_times };
+            self.backlog_times = earlier.union(TimeRange::new(first, cursor));
             self.add_gap(scope, Gap::new(first, cursor, AffectedResults::total(SOURCE)));
             self.has_late_backlog = true;
         }
     }
 
-    /// Returns its stored alerts for consecutive times of a gap, if a late backlog may be its reason. If they cannot be read, an incident may
-    /// be sent twice.
-    pub(super) async fn stored_alerts(&self, scope: &Scope, gap: &Gap, times: &[i64]) -> StoredAlerts {
+    /// Returns its stored alerts for consecutive times of a gap, if a late backlog may be its reason. Returns `None` if they cannot be read
+    /// just after a start. If that lasts, an incident may be sent twice.
+    pub(super) async fn stored_alerts(&self, scope: &Scope, gap: &Gap, times: &[i64]) -> Option<StoredAlerts> {
         let shared = &scope.shared;
         let group = scope.group();
-        let is_late = gap.affected.patterns().iter().any(|pattern| &*pattern.source == SOURCE);
-        let Some(first) = times.first().filter(|_| is_late) else { return StoredAlerts::default() };
+        let Some(first) = times.first().filter(|_| self.is_of_backlog(gap)) else {
+            return Some(StoredAlerts::default());
+        };
         let rule = self.state.rule();
         let labels = [(METRIC_NAME, ALERTS), ("alertname", &rule.name), (ALERT_STATE, AlertState::Firing.name())];
         let text = selector_text(&labels.map(|(name, value)| Matcher::equal(name, value)));
@@ -76,10 +87,15 @@ impl RuleRun {
             Query { lookback: interval, ..Query::steps(&text, first - group.query_offset, times.len(), interval) };
         let added = shared.history.added_labels(group).await.unwrap_or_default();
         let mut stored = StoredAlerts { added: added.with(&shared.external), firing: HashSet::new() };
-        for (time, answer) in times.iter().zip(shared.client.query_steps(query).await.unwrap_or_default()) {
+        let answers = shared.client.query_steps(query).await.unwrap_or_default();
+        let is_starting = self.first_time.is_none_or(|first| now() - first < MAX_WAIT_FOR_ALERTS);
+        if is_starting && answers.first().is_none_or(|answer| !answer.missing.is_empty()) {
+            return None;
+        }
+        for (time, answer) in times.iter().zip(answers) {
             let keys = Vec::from_iter(answer.samples.iter().map(|sample| (*time, stored.key(&sample.labels))));
             stored.firing.extend(keys);
         }
-        stored
+        Some(stored)
     }
 }

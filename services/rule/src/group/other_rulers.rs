@@ -29,11 +29,8 @@ pub(super) async fn update(
     affected: &AffectedResults,
 ) {
     let Ok(prepared) = inputs.prepare(scope).await else { return };
-    let query = Query {
-        attached: prepared.attached.as_deref(),
-        unstored: selectors,
-        ..Query::instant("rule", &entry.rule.expr, t - scope.group().query_offset)
-    };
+    let query = Query::instant("rule", &entry.rule.expr, t - scope.group().query_offset);
+    let query = prepared.add_to(Query { unstored: selectors, ..query });
     if let Ok(Ok(answer)) = timeout(scope.time_for_second_query(), scope.shared.client.query(query)).await
         && answer.has_used_attached
     {

@@ -35,7 +35,7 @@ pub(super) async fn outages(scope: &Scope) -> Option<Vec<MissingInput>> {
 }
 
 /// Removes the labels from the outages that the rules which a rule reads, directly or not, do not keep.
-fn through_producers(scope: &Scope, reader: usize, outages: &[MissingInput]) -> Vec<MissingInput> {
+pub(super) fn through_producers(scope: &Scope, reader: usize, outages: &[MissingInput]) -> Vec<MissingInput> {
     let rules = &scope.board.book.rules;
     let mut outages = outages.to_vec();
     let mut left = rules[reader].producers.to_vec();

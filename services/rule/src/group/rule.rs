@@ -2,6 +2,7 @@
 
 use super::evaluation::evaluate;
 use super::inputs::{self, Inputs, LOOKBACK};
+use super::late_backlogs;
 use super::other_rulers;
 use super::scope::Scope;
 use super::sent::SentAlerts;
@@ -128,6 +129,8 @@ pub(crate) struct RuleRun {
     pub(super) deferred_since: Option<i64>,
     /// The time up to which it has got gaps for the [late backlogs](super::late_backlogs), in ms.
     pub(super) backlogs_until: i64,
+    /// The times of the last of these gaps.
+    pub(super) backlog_times: TimeRange,
     /// Whether such a gap is new. It is filled before the present, in which a pending alert could fire although it had healed.
     pub(super) has_late_backlog: bool,
     is_slow: bool,
@@ -173,6 +176,7 @@ impl RuleRun {
             deferred_since: None,
             // The previous owner of its group may not have seen the last ones.
             backlogs_until: now() - 60_000,
+            backlog_times: TimeRange::EMPTY,
             has_late_backlog: false,
             is_slow: false,
             parts_since: None,
@@ -231,8 +235,7 @@ impl RuleRun {
         let earlier = self.earlier(scope, t);
         let t = t - scope.group().query_offset;
         let prepared = inputs.prepare(scope).await?;
-        let is_plain =
-            earlier.is_none() && prepared.attached.is_none() && prepared.unreached.is_none() && !inputs.reads_unlisted;
+        let is_plain = earlier.is_none() && prepared.is_empty() && !inputs.reads_unlisted;
         if let Some(plan) = self.plan.as_ref().filter(|_| is_plain) {
             match plan.evaluate(&shared.client, &shared.engine, t).await {
                 Ok(samples) => return Ok(Answer { samples, ..Answer::default() }),
@@ -241,7 +244,7 @@ impl RuleRun {
             }
         }
         let query = Query::instant("rule", earlier.unwrap_or(&self.state.rule().expr), t);
-        let mut answer = shared.client.query(Query { attached: prepared.attached.as_deref(), ..query }).await?;
+        let mut answer = shared.client.query(prepared.add_to(query)).await?;
         inputs.correct(&mut answer, &prepared, scope);
         Ok(answer)
     }
@@ -318,6 +321,7 @@ impl RuleRun {
         if !self.affected.is_empty() && inputs::reads_new_rule(scope, self.number) {
             affected = affected.union(&self.affected);
         }
+        self.reopen_early_ends(scope, t, &missing_inputs, &affected);
         // Waiting in each interval of a long outage would only delay the alerts.
         let waits = match group.strategy {
             Strategy::Auto => pass.is_patient && !self.affected.covers(&affected),
@@ -460,6 +464,7 @@ impl RuleRun {
             let firing: HashSet<_> = firing.map(|alert| shared.notifier.labels(&alert.labels)).collect();
             notifications.retain(|alert| !alert.resolved || !firing.contains(&shared.notifier.labels(&alert.labels)));
         }
+        self.hold_early_ends(scope, t, &notifications);
         if !self.gaps.is_empty() {
             self.sent.add(&notifications);
         }
@@ -508,6 +513,7 @@ impl RuleRun {
             status.kept = Default::default();
         }
         status.kept.trim(oldest, is_behind, if entry.is_read { 1 } else { scope.board.book.rules.len() });
+        status.corrections.forget_before(t - entry.needed_past - late_backlogs::MAX_AGE - LOOKBACK);
         drop(status);
         if !self.awaits_journal() || t > self.last_uncertain(scope) {
             self.queue(scope, t, samples, is_past);

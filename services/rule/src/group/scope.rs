@@ -75,6 +75,17 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
+    /// Returns a scope in which the queries of another group can be repeated.
+    pub(super) fn of_group(&self, number: usize) -> Self {
+        Self {
+            shared: Arc::clone(&self.shared),
+            board: Arc::clone(&self.board),
+            number,
+            metrics: self.metrics.clone(),
+            overlap: Overlap::default(),
+        }
+    }
+
     pub(super) fn resend_period(&self) -> i64 {
         self.shared.resend_period(self.group())
     }

@@ -5,14 +5,15 @@
 //! such series only when an alert is about to end, and keeps only that alert.
 //!
 //! For example, each node has an agent, and `DiskFull` fires for the node `a`. That node is cut off at 12:00, and its series stop without stale
-//! markers. At 12:05 they leave the lookback. The alert goes on until they resume, or until answers no longer mention the agent. A rate
-//! falls before anybody can know of the silence, so an alert that has just ended for that reason is reopened.
+//! markers. At 12:05 they leave the lookback. The alert goes on until they resume, or until answers no longer mention the agent. An alert
+//! that has [ended too early](super::early_ends) is reopened.
 //!
 //! When the agent delivers its backlog, [`super::late_backlogs`] corrects the alerts.
 //!
 //! The invariant: beside a silent agent, an alert ends only if each series that it has read has a newer sample, or was ended by a running
 //! agent for another reason than a failed scrape.
 
+use super::early_ends::{NOTICED_WITHIN, just_resolved};
 use super::inputs::LOOKBACK;
 use super::scope::Scope;
 use crate::book::{RuleEntry, reachable, selector_text};
@@ -30,15 +31,7 @@ const OVERDUE_AFTER: i64 = 30_000;
 const LAST_SCRAPE_WITHIN: i64 = 3 * 60_000;
 /// Maximum time for which an alert is kept after its series have resumed, in ms. Rates need two samples, and recorded series an evaluation.
 const MAX_GRACE: i64 = 2 * 60_000;
-/// Maximum time from an overdue scrape until answers mention the silence of its agent, in ms.
-const NOTICED_WITHIN: i64 = 45_000;
 const TARGET_LABELS: [&str; 2] = ["job", "instance"];
-
-/// Returns the alerts that may have ended before a silence was known. `t` is the time of the evaluation, in ms.
-fn just_resolved<'a>(state: &'a RuleState, scope: &Scope, t: i64) -> impl Iterator<Item = &'a Alert> {
-    let resolved = state.resolved_since(t - scope.group().schedule.interval - NOTICED_WITHIN);
-    resolved.filter(move |alert| alert.unanswered.is_none() && alert.resolved_at < Some(t))
-}
 
 /// Returns whether [`keep`] has to check the evaluation of a rule for the time `t`.
 pub(super) fn may_apply(state: &RuleState, scope: &Scope, t: i64) -> bool {
@@ -67,8 +60,7 @@ pub(super) async fn keep(
         true => firing.contains(&alert.labels) && (alert.state == AlertState::Pending || alert.unanswered.is_some()),
         false => alert.state == AlertState::Firing || is_of_target(alert),
     };
-    // Without a range, the last samples count for the whole lookback. Such an alert has ended for another reason.
-    let has_range = rules.0.iter().flat_map(|entry| &entry.selectors).any(|selector| selector.reads_past);
+    let has_range = rules.has_range();
     let resolved = just_resolved(before, scope, t).filter(|alert| has_range && !active.contains(&alert.labels));
     let mut resolved = Vec::from_iter(resolved.cloned());
     let mut doubtful = Vec::from_iter(before.alerts_mut().filter(is_doubtful).chain(&mut resolved));
@@ -76,14 +68,19 @@ pub(super) async fn keep(
     let first_end = |alert: &Alert| {
         alert.unanswered.as_ref().map(|(_, times)| times.mint).or(alert.resolved_at).map_or(t, |end| end.min(t))
     };
-    for (sender, since) in scope.shared.client.silent_agents.senders() {
+    // With a long offset, the next scrapes have arrived. They show that a series has stopped before it is overdue, and so before its rate falls.
+    let looks_ahead = |alert: &Alert| has_range && offset >= NOTICED_WITHIN && t - first_end(alert) <= OVERDUE_AFTER;
+    let senders = scope.shared.client.silent_agents.senders();
+    for ((sender, since), is_ahead) in
+        senders.iter().flat_map(|sender| [(sender.clone(), false), (sender.clone(), true)])
+    {
         // A series counts if the alert can have read it. Its last sample may be the one with which the alert began.
         let times =
             |alert: &Alert| TimeRange::new((alert.active_at - offset).max(since) - LOOKBACK, first_end(alert) - offset);
         let of_sender = rules.results_of(&sender.labels, &sender);
-        let alerts = Vec::from_iter(
-            doubtful.iter_mut().filter(|alert| of_sender.matches(&alert.labels) && !times(alert).is_empty()),
-        );
+        let alerts = Vec::from_iter(doubtful.iter_mut().filter(|alert| {
+            of_sender.matches(&alert.labels) && looks_ahead(alert) == is_ahead && !times(alert).is_empty()
+        }));
         let Some(from) = alerts.iter().map(|alert| times(alert).mint).min() else { continue };
         let is_common = |name: &str| alerts.iter().all(|alert| alert.labels.get(name) == alerts[0].labels.get(name));
         // An alert can have other labels from an earlier version of its rule.
@@ -93,7 +90,7 @@ pub(super) async fn keep(
             sender: &sender,
             since,
             labels: common.with(&sender.labels),
-            times: TimeRange::new(from, t - offset),
+            times: TimeRange::new(from, t - offset + if is_ahead { OVERDUE_AFTER } else { 0 }),
         };
         let found = timeout(scope.time_for_second_query(), search.run(scope, &rules)).await.ok().flatten();
         for alert in alerts {
@@ -116,13 +113,18 @@ pub(super) async fn keep(
 }
 
 /// An alerting rule, and the rules whose results it reads directly or through others.
-struct Rules<'a>(Vec<&'a RuleEntry>);
+pub(super) struct Rules<'a>(Vec<&'a RuleEntry>);
 
 impl<'a> Rules<'a> {
-    fn behind(scope: &'a Scope, number: usize) -> Self {
+    pub(super) fn behind(scope: &'a Scope, number: usize) -> Self {
         let all = &scope.board.book.rules;
         let inputs = |at: usize| all[at].producers.iter().chain(&all[at].followers).map(|input| *input as usize);
         Self(reachable(number, inputs).into_iter().chain([number]).map(|at| &all[at]).collect())
+    }
+
+    /// Returns whether a result changes as soon as a scrape is overdue. Without a range, the last samples count for the whole lookback.
+    pub(super) fn has_range(&self) -> bool {
+        self.0.iter().flat_map(|entry| &entry.selectors).any(|selector| selector.reads_past)
     }
 
     fn keeps(&self, label: &str) -> bool {

@@ -22,7 +22,7 @@ const UNKNOWN_DELAY: i64 = 3_600_000;
 /// Time for a notification itself, in ms.
 pub(crate) const MARGIN: i64 = 60_000;
 /// Maximum time between an evaluation and an alert that is on time, in ms.
-pub(super) const USUAL_LATENESS: i64 = 10_000;
+pub(crate) const USUAL_LATENESS: i64 = 10_000;
 
 /// Identifies an alert, also in the next process: the hash of the labels with which it is sent.
 pub(crate) type AlertId = u64;

@@ -9,6 +9,8 @@ use prost::Message;
 
 /// The parameter of the HTTP API that has the series.
 pub const PARAMETER: &str = "farview_attached";
+/// The parameter with series whose samples replace the stored ones of the same times. It has the same format.
+pub const CORRECTIONS: &str = "farview_corrections";
 /// The parameter with a selector for which the query service adds the [unstored results](crate::lists::UNSTORED_RESULTS) of all rulers.
 /// It can be repeated. If there are no such results, the answer is empty and lacks the [`HEADER`].
 pub const OF_RULERS: &str = "farview_unstored[]";

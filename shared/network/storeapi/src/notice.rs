@@ -31,6 +31,8 @@ const UNTOLD_SHARDS: &str =
 const ID_PATTERN: &str = "This answer lacks the other blocks unless another store has them";
 const SHARED_JOURNAL: &str = "so that each group serves only its own series";
 const LATE_BACKLOG: &str = "may lack these samples, although they are stored";
+/// The info in the answer to the probe of a ruler, if there are senders that can fall silent.
+pub const STEADY_SENDERS: &str = "some scrapes are pushed, so the newest ones may not have arrived";
 const PARTS_OF_WRITES: &str = "the write requests of the last seconds may be included only in part, because a receiver is slow, has \
      just loaded samples from elsewhere, or has a wrong clock; repeat the query";
 
@@ -117,6 +119,7 @@ impl Notice {
                 PARTS_OF_WRITES,
                 SHARED_JOURNAL,
                 LATE_BACKLOG,
+                STEADY_SENDERS,
             ]
             .iter()
             .any(|end| self.text.ends_with(end))
@@ -320,6 +323,11 @@ pub fn journal_of_other_pods(writer: &str) -> String {
         "the receiver {writer} of another StatefulSet writes to the same journal; if both have the same tenants, name both in \
          --farview.receive-service; otherwise give each its own --farview.journal-name, {SHARED_JOURNAL}"
     )
+}
+
+/// Returns whether a message quotes [`STEADY_SENDERS`].
+pub fn quotes_steady_senders(text: &str) -> bool {
+    text.ends_with(STEADY_SENDERS)
 }
 
 /// Returns whether a message quotes that of [`parts_of_writes`].

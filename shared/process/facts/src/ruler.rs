@@ -15,6 +15,8 @@ pub const NAME_HEADER: &str = "x-farview-ruler";
 pub const METRICS_HEADER: &str = "x-farview-ruler-metrics";
 /// Header with the value `false` in the responses of a service that is not ready. A ruler then prefers other query services.
 pub const READY_HEADER: &str = "x-farview-ready";
+/// A recorded metric that no rule reads or writes. A ruler asks for it to learn of senders and their late backlogs.
+pub const PROBE_METRIC: &str = "farview:rule_probe";
 
 /// The state of a ruler.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -1,0 +1,252 @@
+//! Computes the recorded series that an alerting rule reads again, for the times of a [late backlog](super::late_backlogs).
+//!
+//! Stored results cannot be replaced. So the ruler keeps the samples that differ from them, and each reader sends these along with its queries.
+//! The query service puts them in the place of the stored ones.
+//!
+//! For example, a node is cut off from 12:00 to 12:30, and `cluster:errors` is 0 without it. With its backlog, the expression gives 7 at 12:10.
+//! The alerting rule `cluster:errors > 0` is evaluated again, and finds that 7.
+//!
+//! The invariant: an alerting rule is evaluated for a late backlog only with the corrections of all rules that it reads, or else lacks data.
+
+use super::catch_up::MAX_STEPS;
+use super::inputs;
+use super::late_backlogs::MAX_AGE;
+use super::rebuild::through_producers;
+use super::rule::RuleRun;
+use super::scope::Scope;
+use crate::book::{Book, may_write, selector_text};
+use crate::client::Query;
+use crate::client::missing_input::MissingInput;
+use crate::clock::now;
+use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange, is_stale_nan};
+use farview_rules::{AffectedResults, Sample};
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+/// The lookback that finds only the results of one evaluation, in ms. The gRPC Query API has only whole seconds.
+const ONE_EVALUATION: i64 = 1_000;
+/// The share by which a sum can change with the order of its terms.
+const ROUNDING: f64 = 1e-9;
+
+/// Returns the recording rules that a rule reads, directly or not. Each comes after those that it reads, unless they form a cycle.
+fn recorders(book: &Book, reader: usize) -> Vec<usize> {
+    let mut ordered = Vec::new();
+    let mut seen = HashSet::new();
+    let mut open = vec![(reader, false)];
+    while let Some((number, has_inputs)) = open.pop() {
+        if has_inputs {
+            ordered.extend(Some(number).filter(|number| *number != reader));
+        } else if seen.insert(number) {
+            let entry = &book.rules[number];
+            let inputs = entry.producers.iter().chain(&entry.followers).map(|input| *input as usize);
+            open.push((number, true));
+            open.extend(inputs.filter(|input| book.rules[*input].rule.alerting.is_none()).map(|input| (input, false)));
+        }
+    }
+    ordered
+}
+
+/// Corrects the results that the rule `reader` reads up to its evaluation time `last`. Returns the data that are missing for this, or `None`
+/// if no query service answers.
+pub(super) async fn correct_inputs(scope: &Scope, reader: usize, last: i64) -> Option<Vec<MissingInput>> {
+    let mut missing_inputs = Vec::new();
+    for number in recorders(&scope.board.book, reader) {
+        let entry = &scope.board.book.rules[number];
+        let Some(status) = &scope.board.rules[number] else { continue };
+        let own = scope.of_group(entry.group);
+        // This copy of the rule stores nothing.
+        let mut run = RuleRun::new(Arc::clone(&entry.rule));
+        run.number = number;
+        run.status = Arc::clone(status);
+        missing_inputs.extend(run.correct(&own, last - scope.group().query_offset + own.group().query_offset).await?);
+    }
+    Some(through_producers(scope, reader, &missing_inputs))
+}
+
+fn is_same_result(a: &Sample, b: &Sample) -> bool {
+    let is_close = (a.value - b.value).abs() < ROUNDING * a.value.abs().min(b.value.abs());
+    a.histogram == b.histogram && (a.value == b.value || is_close || a.value.is_nan() && b.value.is_nan())
+}
+
+/// Compares the results of one rule with the stored ones.
+struct Comparison {
+    /// The labels that the destination adds to each result. A query returns them without replica labels.
+    added: Labels,
+}
+
+impl Comparison {
+    fn key(&self, labels: &Labels) -> Labels {
+        labels.without(|name| self.added.get(name) == labels.get(name))
+    }
+
+    /// Returns the `computed` samples that differ from the `stored` ones of the time `t`, and stale markers for the series that should not
+    /// exist. These are among the `previous` corrections, or among the stored series that `is_own` accepts.
+    fn differences<'a>(
+        &self,
+        t: i64,
+        computed: Vec<Sample>,
+        stored: &[Sample],
+        previous: impl Iterator<Item = &'a Sample>,
+        is_own: impl Fn(&Labels) -> bool,
+    ) -> Vec<Sample> {
+        let mut left: HashMap<Labels, &Sample> = stored.iter().map(|one| (self.key(&one.labels), one)).collect();
+        let previous = previous.filter(|one| !is_stale_nan(one.value)).map(|one| self.key(&one.labels));
+        let mut ended = HashSet::<Labels>::from_iter(previous.filter(|key| !left.contains_key(key)));
+        let mut found = computed;
+        found.retain(|sample| {
+            let key = self.key(&sample.labels);
+            ended.remove(&key);
+            !left.remove(&key).is_some_and(|stored| is_same_result(sample, stored))
+        });
+        // Another ruler has other values of the added labels.
+        let is_of_other_ruler = |key: &Labels| self.added.iter().any(|(name, _)| key.get(name).is_some());
+        ended.extend(left.into_keys().filter(|key| !is_of_other_ruler(key) && is_own(&self.added.with(key))));
+        found.extend(ended.into_iter().map(|key| Sample::stale(self.added.with(&key), t)));
+        found
+    }
+}
+
+impl RuleRun {
+    /// Returns the times up to `last` whose results have to be computed again.
+    fn unchecked_times(&self, scope: &Scope, last: i64) -> Vec<i64> {
+        let group = scope.group();
+        let mut status = self.status.lock();
+        let last = last.min(status.visible.until);
+        let corrections = &mut status.corrections;
+        let arrival = TimeRange::new(corrections.backlogs_until + 1, now());
+        corrections.backlogs_until = arrival.maxt;
+        if let Some(since) = scope.shared.client.late_backlogs.since(arrival) {
+            let late = TimeRange::new(since + group.query_offset + 1, arrival.maxt);
+            corrections.unchecked = Some(corrections.unchecked.map_or(late, |known| known.union(late)));
+        }
+        let wanted = corrections.unchecked.map(|times| times.intersect(TimeRange::new(now() - MAX_AGE, last)));
+        wanted.into_iter().flat_map(|times| group.schedule.times(times.mint, times.maxt)).collect()
+    }
+
+    /// Corrects the results of a recording rule up to the time `last`. Returns the same as [`correct_inputs`].
+    async fn correct(&mut self, scope: &Scope, last: i64) -> Option<Vec<MissingInput>> {
+        let mut missing_inputs = Vec::new();
+        let times = self.unchecked_times(scope, last);
+        let unchecked = self.status.lock().corrections.unchecked;
+        let mut expected = unchecked;
+        for times in times.chunks(MAX_STEPS as usize) {
+            missing_inputs.extend(self.correct_times(scope, times).await?);
+            let corrections = &mut self.status.lock().corrections;
+            // Another reader may have added a backlog meanwhile.
+            if missing_inputs.is_empty() && corrections.unchecked == expected {
+                expected = unchecked.map(|all| TimeRange::new(times[times.len() - 1] + 1, all.maxt));
+                expected.take_if(|left| left.is_empty());
+                corrections.unchecked = expected;
+            }
+        }
+        Some(missing_inputs)
+    }
+
+    /// Corrects the results of consecutive times.
+    async fn correct_times(&mut self, scope: &Scope, times: &[i64]) -> Option<Vec<MissingInput>> {
+        let shared = &scope.shared;
+        let group = scope.group();
+        let entry = self.entry(scope);
+        let number = self.number;
+        let added = shared.history.added_labels(group).await.ok()?;
+        let stored_labels = |labels: &Labels| Some(shared.output.stored_labels(labels)?.with(&added));
+        let name = Labels::from_pairs([(METRIC_NAME, entry.rule.name.as_str())]);
+        let comparison = Comparison { added: stored_labels(&name).unwrap_or(name) };
+        let is_own = |labels: &Labels| {
+            let may_have_written = |namesake: &&usize| {
+                let rule = &scope.board.book.rules[**namesake].rule;
+                let value = |name: &String| Matcher::equal(name, labels.get(name).unwrap_or_default());
+                rule.alerting.is_none() && may_write(rule, &Vec::from_iter(rule.labels.keys().map(value)))
+            };
+            entry.namesakes.iter().filter(may_have_written).eq([&number])
+        };
+        let text = selector_text(&[Matcher::equal(METRIC_NAME, &entry.rule.name)]);
+        let query = Query::steps(&text, times[0] - group.query_offset, times.len(), group.schedule.interval);
+        let stored = shared.client.query_steps(Query { lookback: ONE_EVALUATION, ..query }).await.ok()?;
+        let answers = self.answers(scope, times).await?;
+        let mut missing_inputs = Vec::new();
+        let mut has_dropped = false;
+        for ((&time, answer), stored) in times.iter().zip(answers).zip(stored) {
+            // The rule would have failed with the backlog too.
+            let Ok(answer) = answer else { continue };
+            let mut missing = inputs::missing_inputs(scope, self.number, time, false);
+            missing.extend(answer.missing.into_iter().chain(stored.missing));
+            let mut status = self.status.lock();
+            // The results in a gap are stored later, with the backlog.
+            let gaps = status.visible.gaps.iter().filter(|gap| (gap.first..=gap.last).contains(&time));
+            let waiting: AffectedResults = gaps.flat_map(|gap| gap.affected.patterns()).cloned().collect();
+            let unknown = inputs::affected(entry, &missing);
+            let affected = waiting.union(&unknown);
+            let result =
+                self.state.evaluate_partly(&scope.context(time), answer.samples, &affected, &mut |_| Ok(Vec::new()));
+            let computed = result.map(|output| output.samples).into_iter().flatten();
+            let computed = computed
+                .filter(|sample| !is_stale_nan(sample.value))
+                .filter_map(|sample| Some(Sample { labels: stored_labels(&sample.labels)?, ..sample }));
+            let previous = group.schedule.previous(time);
+            let found = comparison.differences(
+                time - group.query_offset,
+                computed.collect(),
+                &stored.samples,
+                status.corrections.between(previous, previous),
+                |labels| !affected.affects(labels) && is_own(labels),
+            );
+            has_dropped |= status.corrections.set(time, found);
+            if !waiting.covers(&unknown) {
+                missing.retain(|input| !missing_inputs.contains(input));
+                missing_inputs.extend(missing);
+            }
+        }
+        if has_dropped {
+            tracing::warn!(
+                group = group.id,
+                rule = entry.rule.name,
+                "a late backlog changes too many results of a rule; the alerts that read it can lack the oldest ones"
+            );
+        }
+        Some(missing_inputs)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::book::tests::book;
+
+    #[test]
+    fn each_recording_rule_comes_after_those_that_it_reads() {
+        let book = book(
+            "groups: [{name: a, rules: [
+               {record: a, expr: x}, {record: b, expr: a}, {record: unread, expr: a},
+               {alert: A, expr: b + a + later + count(ALERTS)}, {record: later, expr: b or later}]}]",
+        );
+        assert_eq!(recorders(&book, 3), [0, 1, 4]);
+    }
+
+    #[test]
+    fn only_the_differences_from_the_stored_results_are_corrections() {
+        let labels = |node: &str, more: &[(&str, &str)]| {
+            Labels::from_pairs([("node", node), ("ruler", "own")]).with(&Labels::from_pairs(more.iter().copied()))
+        };
+        let computed = |node, value| Sample::float(labels(node, &[("replica", "a")]), 1, value);
+        let stored = |node, value| Sample::float(labels(node, &[]), 1, value);
+        let comparison = Comparison { added: Labels::from_pairs([("replica", "a"), ("ruler", "own")]) };
+        let found = comparison.differences(
+            1,
+            vec![computed("same", 0.1 + 0.2), computed("changed", 7.0), computed("new", 1.0)],
+            &[
+                stored("same", 0.3),
+                stored("changed", 0.0),
+                stored("false", 1.0),
+                stored("of a namesake", 1.0),
+                Sample::float(labels("same", &[("ruler", "other")]), 1, 1.0),
+            ],
+            [computed("new", 1.0), computed("ended", 1.0)].iter(),
+            |labels| labels.get("node") != Some("of a namesake"),
+        );
+        let mut found =
+            Vec::from_iter(found.iter().map(|one| (one.labels.get("node").unwrap(), is_stale_nan(one.value))));
+        found.sort_unstable();
+        assert_eq!(found, [("changed", false), ("ended", true), ("false", true), ("new", false)]);
+    }
+}

@@ -1,0 +1,65 @@
+//! The results of a recording rule that differ from the stored ones, because a backlog came too late for these.
+//!
+//! [`crate::group`] computes them, and the rules that read the series send them along with their queries.
+
+use farview_model::TimeRange;
+use farview_rules::Sample;
+use std::collections::BTreeMap;
+
+/// Maximum number of samples of one rule.
+const MAX_SAMPLES: usize = 200_000;
+
+/// Times are evaluation times in ms.
+#[derive(Debug, Default)]
+pub(crate) struct Corrections {
+    /// The samples have the labels with which they are stored.
+    by_time: BTreeMap<i64, Vec<Sample>>,
+    samples: usize,
+    /// The time up to which late backlogs were added to `unchecked`.
+    pub(crate) backlogs_until: i64,
+    /// The times whose stored results may lack a backlog, and have not been computed again.
+    pub(crate) unchecked: Option<TimeRange>,
+}
+
+impl Corrections {
+    /// Replaces the corrections of a time. Returns whether it has dropped the oldest ones to make room.
+    pub(crate) fn set(&mut self, t: i64, samples: Vec<Sample>) -> bool {
+        self.samples += samples.len();
+        let replaced = if samples.is_empty() { self.by_time.remove(&t) } else { self.by_time.insert(t, samples) };
+        self.samples -= replaced.map_or(0, |samples| samples.len());
+        let is_full = self.samples > MAX_SAMPLES;
+        while self.samples > MAX_SAMPLES {
+            self.samples -= self.by_time.pop_first().map_or(0, |(_, samples)| samples.len());
+        }
+        is_full
+    }
+
+    pub(crate) fn between(&self, first: i64, last: i64) -> impl Iterator<Item = &Sample> {
+        self.by_time.range(first..).take_while(move |(t, _)| **t <= last).flat_map(|(_, samples)| samples)
+    }
+
+    pub(crate) fn forget_before(&mut self, oldest: i64) {
+        while let Some(first) = self.by_time.first_entry().filter(|first| *first.key() < oldest) {
+            self.samples -= first.remove().len();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use farview_model::Labels;
+
+    #[test]
+    fn a_time_has_only_its_last_corrections_and_the_oldest_times_make_room() {
+        let samples = |t, count| vec![Sample::float(Labels::empty(), t, 1.0); count];
+        let mut corrections = Corrections::default();
+        assert!(!corrections.set(1, samples(1, MAX_SAMPLES)) && !corrections.set(1, samples(1, 2)));
+        assert!(!corrections.set(2, samples(2, 3)));
+        assert_eq!(corrections.between(2, 9).count(), 3);
+        assert!(corrections.set(3, samples(3, MAX_SAMPLES - 3)));
+        assert_eq!(corrections.between(0, 2).count(), 3);
+        corrections.forget_before(4);
+        assert_eq!(corrections.samples, 0);
+    }
+}
