@@ -15,8 +15,8 @@ use super::rebuild::through_producers;
 use super::rule::RuleRun;
 use super::scope::Scope;
 use crate::book::{Book, may_write, selector_text};
-use crate::client::Query;
 use crate::client::missing_input::MissingInput;
+use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange, is_stale_nan};
 use farview_rules::{AffectedResults, Sample};
@@ -61,6 +61,29 @@ pub(super) async fn correct_inputs(scope: &Scope, reader: usize, last: i64) -> O
         missing_inputs.extend(run.correct(&own, last - scope.group().query_offset + own.group().query_offset).await?);
     }
     Some(through_producers(scope, reader, &missing_inputs))
+}
+
+/// Returns the stored samples of a metric for each evaluation time, unless that query is refused. Returns `None` if no query service answers.
+async fn stored_results(scope: &Scope, metric: &str, times: &[i64]) -> Option<Vec<Option<Answer>>> {
+    let group = scope.group();
+    let text = selector_text(&[Matcher::equal(METRIC_NAME, metric)]);
+    let read = |first: i64, count: usize| {
+        let query = Query::steps(&text, first - group.query_offset, count, group.schedule.interval);
+        scope.shared.client.query_steps(Query { lookback: ONE_EVALUATION, ..query })
+    };
+    if let Ok(answers) = read(times[0], times.len()).await {
+        return Some(answers.into_iter().map(Some).collect());
+    }
+    // The answer for all times may be too large.
+    let mut answers = Vec::new();
+    for time in times {
+        answers.push(match read(*time, 1).await {
+            Ok(mut steps) => steps.pop(),
+            Err(Failure::Rejected(_)) => None,
+            Err(Failure::Unavailable(_)) => return None,
+        });
+    }
+    Some(answers)
 }
 
 fn is_same_result(a: &Sample, b: &Sample) -> bool {
@@ -160,15 +183,13 @@ impl RuleRun {
             };
             entry.namesakes.iter().filter(may_have_written).eq([&number])
         };
-        let text = selector_text(&[Matcher::equal(METRIC_NAME, &entry.rule.name)]);
-        let query = Query::steps(&text, times[0] - group.query_offset, times.len(), group.schedule.interval);
-        let stored = shared.client.query_steps(Query { lookback: ONE_EVALUATION, ..query }).await.ok()?;
+        let stored = stored_results(scope, &entry.rule.name, times).await?;
         let answers = self.answers(scope, times).await?;
         let mut missing_inputs = Vec::new();
         let mut has_dropped = false;
         for ((&time, answer), stored) in times.iter().zip(answers).zip(stored) {
-            // The rule would have failed with the backlog too.
-            let Ok(answer) = answer else { continue };
+            // A rule that reads these results would be refused too.
+            let (Ok(answer), Some(stored)) = (answer, stored) else { continue };
             let mut missing = inputs::missing_inputs(scope, self.number, time, false);
             missing.extend(answer.missing.into_iter().chain(stored.missing));
             let mut status = self.status.lock();
@@ -188,7 +209,7 @@ impl RuleRun {
                 time - group.query_offset,
                 computed.collect(),
                 &stored.samples,
-                status.corrections.between(previous, previous),
+                status.corrections.between(previous, previous).filter(|sample| !affected.affects(&sample.labels)),
                 |labels| !affected.affects(labels) && is_own(labels),
             );
             has_dropped |= status.corrections.set(time, found);
