@@ -219,6 +219,34 @@ async fn downsampled_data_and_roll_ups_keep_the_samples_beside_a_deletion_while_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn two_deletions_that_cut_through_points_are_applied_once_and_keep_their_raw_data_until_then() {
+    let site = Site::new();
+    upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0), ("other", "a", 1.0)]);
+    site.compact(&[]).await;
+    let range = ["--min-time=2023-11-23T10:07:30Z", "--max-time=2023-11-23T10:17:30Z"];
+    for metric in ["--match=cost", "--match=other"] {
+        delete_series(&site, &[metric, "--grace=0s", range[0], range[1]]).await;
+        site.compact(&[]).await;
+    }
+    // The raw block is past its retention before this one is due.
+    let later = ["--match=cost", "--min-time=2023-11-24T10:07:30Z", "--max-time=2023-11-24T10:17:30Z"];
+    let id = delete_series(&site, &later).await[..26].to_owned();
+    site.compact(&[EXPIRE[0], "--delete-delay=0s"]).await;
+    let said = delete_series(&site, &[&later[..], &["--dry-run"]].concat()).await;
+    assert!(!said.contains("warning"), "{said}");
+    delete_series(&site, &[&format!("--cancel={id}")]).await;
+    site.compact(&[EXPIRE[0], "--delete-delay=0s"]).await;
+    let said = delete_series(&site, &[&later[..], &["--dry-run"]].concat()).await;
+    assert!(said.contains("points of 5 minutes"), "{said}");
+
+    let [_store, query] = site.serve(&[]).await;
+    let time = ((START + DAY) / 1_000).to_string();
+    let params = [("time", time.as_str()), ("max_source_resolution", "5m")];
+    let answer = query.query("sum_over_time(other[2d] offset 1ms)", &params).await.unwrap();
+    assert_eq!(answer.vector()[0].1, "1430", "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn remote_read_names_the_times_that_have_no_raw_samples() {
     let site = Site::new();
     upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0)]);

@@ -68,7 +68,7 @@ async fn delete(
 async fn warnings(bucket: &Bucket, requests: &[Request]) -> Result<BTreeSet<String>, BlockError> {
     let is_cut = |time: i64| time > 0 && time % HOUR != 0 && time < bucket.now() - HOUR;
     let mut ranges = requests.iter().map(|request| request.deletion.range);
-    if !ranges.any(|range| is_cut(range.mint) || is_cut(range.maxt + 1)) {
+    if !ranges.any(|range| range.mint > 0 || is_cut(range.maxt + 1)) {
         return Ok(BTreeSet::new());
     }
     let inventory = Inventory::read(bucket).await?;

@@ -24,10 +24,11 @@ pub(crate) struct Waiting {
 }
 
 impl Expiry {
-    /// Keeps the blocks that still have to be rolled up.
+    /// Keeps the blocks that still have to be rolled up, or that a deletion needs.
     pub(crate) fn keep_until_rolled_up(mut self, unrolled: &BTreeSet<BlockId>, now: i64) -> Self {
         let kept = self.expired.extract_if(.., |block| unrolled.contains(&block.meta.ulid));
-        self.waiting.extend(kept.map(|block| Waiting::new(&block, "until it is in a roll-up", now)));
+        self.waiting
+            .extend(kept.map(|block| Waiting::new(&block, "until it is in a roll-up, and no deletion needs it", now)));
         self
     }
 }

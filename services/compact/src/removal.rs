@@ -111,8 +111,10 @@ impl Pending<'_> {
         self.retention.take_if(|_| finer.is_some());
         let found = self.requests.iter().zip(&findings.deleted).filter(|(_, is_found)| **is_found);
         let deletions: BTreeSet<BlockId> = found.map(|(request, _)| request.id).collect();
+        // The points that were made again beside an earlier deletion would otherwise look like ones that it has yet to remove.
+        let done = due.requests.iter().map(|request| request.id.to_string()).filter(|id| is_done(block, id));
         let removed = Removed {
-            ids: self.ids(),
+            ids: self.ids().into_iter().chain(done).collect(),
             edits: &deletions & due.edits,
             deletions,
             filters: self.retention.filter(|_| findings.has_expired()).map(|(_, filters)| filters),

@@ -125,6 +125,7 @@ impl Service {
             plan.ids().iter().for_each(|id| _ = rolling.unrolled.remove(id));
         }
         rolling.unrolled.extend(needed_for_rollups(&inventory));
+        rolling.unrolled.extend(cut_points::needed(&inventory));
         Ok(Listings { rollups, blocks, rolling, inventory })
     }
 
@@ -142,7 +143,7 @@ impl Service {
         let remade = if requests.is_empty() { BTreeSet::new() } else { listings.remade() };
         let Listings { rollups, blocks, rolling, .. } = listings;
         let bucket = &self.blocks.worker.bucket;
-        let edits = self.edits(&requests, &rollups);
+        let edits = self.edits(&requests, &rollups, &blocks);
         let due = Due { bucket, requests: &requests, edits: &edits, unrolled: &rolling.unrolled, remade: &remade };
         let round = self.blocks.remove(&blocks, &due).await;
         if round.has_progress() {
@@ -157,8 +158,8 @@ impl Service {
     }
 
     /// Returns the IDs of the requests that cannot be applied to roll-ups: those that select by a label which roll-ups lack, and those with a
-    /// start, because counters keep their growth across the gap. An end within a roll-up can cut through its points.
-    fn edits(&self, requests: &[Request], rollups: &View) -> BTreeSet<BlockId> {
+    /// start, because counters keep their growth across the gap. An end can cut through points, which finer blocks can replace.
+    fn edits(&self, requests: &[Request], rollups: &View, blocks: &View) -> BTreeSet<BlockId> {
         let existing = rollups
             .fetched
             .blocks
@@ -175,7 +176,13 @@ impl Service {
             |request: &&Request| request.deletion.matchers.iter().any(|matcher| lacking.contains(matcher.name()));
         let leaves_gap = |request: &Request| request.deletion.range.mint > 0;
         let cuts_point = |request: &Request| {
-            rollups.fetched.blocks.values().any(|block| cut_points::widened(&block.meta, &request.deletion).is_some())
+            let mut cut = rollups
+                .fetched
+                .blocks
+                .values()
+                .filter(|one| cut_points::widened(&one.meta, &request.deletion).is_some());
+            let live = || blocks.groups.values().flat_map(|group| &group.blocks);
+            cut.any(|rollup| live().any(|block| cut_points::is_finer_input(&block.meta, &rollup.meta)))
         };
         let edits = requests.iter().filter(|request| names_one(request) || leaves_gap(request) || cuts_point(request));
         edits.map(|request| request.id).collect()

@@ -97,6 +97,7 @@ impl Tool for Retention {
             false => unrolled(&inventory, &view, &compactor.rules),
         };
         unrolled.extend(needed_for_rollups(&inventory));
+        unrolled.extend(crate::cut_points::needed(&inventory));
         let found = view.planner(&compactor.rules).expiry().keep_until_rolled_up(&unrolled, view.time);
         let delay = self.marking.consistency_delay.as_millis();
         let is_done = !self.marking.dry_run;

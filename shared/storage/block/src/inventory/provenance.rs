@@ -33,7 +33,7 @@ pub struct Provenance {
     /// The retentions by metric that have removed series from it.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub filtered: Option<Vec<Filter>>,
-    /// The IDs of the deletions and retentions for which this very block was written.
+    /// The IDs of the deletions and retentions for which this very block was written, and of the open deletions that its input had passed.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "Vec::is_empty")]
     pub removed: Vec<String>,
     /// The deletions that have removed samples from it, or from the blocks that it was made of.
