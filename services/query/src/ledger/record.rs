@@ -194,7 +194,7 @@ impl Record {
         // Blocks have no samples of the last minutes, so that requests for them do not need the store.
         let latest = unix_millis(now) - ROLLOUT.as_millis() as i64;
         self.data.iter().map(move |(labels, range)| {
-            let mint = range.mint.min(self.late_from.unwrap_or(i64::MAX));
+            let mint = self.lost_from(labels).unwrap_or(range.mint.min(self.late_from.unwrap_or(i64::MAX)));
             (labels, TimeRange::new(mint, range.maxt.saturating_add(growth).min(latest).max(range.maxt)))
         })
     }

@@ -596,10 +596,19 @@ fn a_receiver_of_thanos_that_returns_with_an_empty_volume_leaves_its_samples_mis
             if has_samples_at_once {
                 service.ledger.forget("lost-volume-old", service.now).unwrap();
             } else {
-                service.set(name, [thanos(new, &["edge/0"], START - DAY)]);
+                // The earlier volume takes the place of the new one.
+                service.set(name, [down(new)]).set(name, [thanos(new, &["edge/0"], START - DAY)]);
+                let address = format!("lost-volume-{new}");
+                assert_eq!(service.between(START - DAY, START + 3 * HOUR), NOTHING);
+                assert_eq!(service.between(START + 5 * HOUR, START + 6 * HOUR), [address.as_str()]);
+                service.ledger.forget(&address, service.now).unwrap();
             }
             assert_eq!(service.wait(MINUTE).named(), NOTHING);
         }
+        // The backlog of a sender begins before the earlier volume.
+        let mut service = stopped(name, old);
+        service.set(name, [thanos(new, &["edge/0"], START - 2 * DAY)]);
+        assert_eq!(service.wait(MINUTE).between(START - HOUR, START), ["lost-volume-old"]);
         // Retention has removed its oldest block.
         assert_eq!(stopped(name, old).set(name, [thanos(new, &["edge/0"], START - 2 * HOUR)]).named(), NOTHING);
     }
