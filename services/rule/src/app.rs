@@ -269,6 +269,7 @@ impl farview_bootstrap::App for App {
                 .map(Arc::new),
             replica_labels: config.replica_labels(),
             volume: volume.clone(),
+            unsent_log: Default::default(),
             client: Arc::clone(&client),
             external: stored.map_or(external.clone(), |labels| labels.without(|name| progress.get(name).is_some())),
             is_reached: Default::default(),

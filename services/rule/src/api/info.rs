@@ -92,7 +92,7 @@ impl Info for RulerInfo {
             component: "rule".to_owned(),
             rules: true,
             abandoned: self.abandoned.exchange(request.into_inner().farview_abandoned, crate::clock::now()),
-            senders: waiting::results(&self.board.borrow(), &self.external, &self.shared.output),
+            senders: waiting::results(&self.board.borrow(), &self.external, &self.shared),
             notices: Vec::from_iter((!self.shared.history.stores_progress).then(|| DROPPED_PROGRESS.to_owned())),
             instance_id: self.instance_id.clone(),
             bucket_id: self.bucket_id,

@@ -3,7 +3,7 @@
 //! They need not have the labels of the data that are missing, so their readers in other rulers would otherwise take them for ended.
 
 use crate::clock::now;
-use crate::results::output::Output;
+use crate::group::Shared;
 use crate::status::{Board, Health};
 use farview_model::{Labels, METRIC_NAME};
 use farview_rules::{ALERTS, Strategy};
@@ -24,7 +24,8 @@ fn sender((labels, writer): (Labels, Option<u32>), complete_until: i64, is_backl
 
 /// Returns the results that wait for missing data, or for the evaluation of the times for which these have returned. Others wait
 /// for their destination.
-pub(super) fn results(board: &Board, external: &Labels, output: &Output) -> Vec<SenderInfo> {
+pub(super) fn results(board: &Board, external: &Labels, shared: &Shared) -> Vec<SenderInfo> {
+    let output = &shared.output;
     let mut all = BTreeMap::new();
     for (number, status) in board.own_groups().flat_map(|group| board.rules_of(group)) {
         let entry = &board.book.rules[number];
@@ -75,6 +76,12 @@ pub(super) fn results(board: &Board, external: &Labels, output: &Output) -> Vec<
     if let Some(since) = output.unsent_since(&alerts) {
         // Query services report the other entries for alerts only to requests that name them.
         all.insert((alerts, None), (since - board.book.max_offset(), now() - since < WAITING_AFTER));
+    }
+    for (metric, times) in &shared.history.unsent_log.lock().waiting {
+        let (until, is_new) =
+            all.entry((Labels::from_pairs([(METRIC_NAME, metric)]), None)).or_insert((i64::MAX, false));
+        *until = (times.mint - 1).min(*until);
+        *is_new = false;
     }
     let mut senders = Vec::from_iter(all.into_iter().map(|(key, (until, is_new))| sender(key, until, is_new)));
     // Only the first ones are announced.

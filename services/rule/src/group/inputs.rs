@@ -192,6 +192,12 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
         // A selector with an offset finds the last result within the lookback.
         let earliest = needed_from.saturating_sub(if reach > 0 { LOOKBACK } else { 0 });
         *reads_unlisted |= unlisted_until >= Some(earliest.saturating_sub(scope.group().query_offset));
+        if reach > 0
+            && scope.shared.history.unsent_log.lock().waiting.get(name).is_some_and(|times| times.maxt >= earliest)
+        {
+            let text = format!("the last results of Thanos for the rule {name} are not stored yet");
+            missing_inputs.push(MissingInput::of(RESULTS, text));
+        }
         if let Some(first) = seen_from {
             corrections.extend(input.status.corrections.between(first, input.newest).cloned());
         }

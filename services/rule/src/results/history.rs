@@ -27,6 +27,7 @@ use crate::results::earlier::EarlierResults;
 use crate::results::holds::{self, Hold};
 use crate::results::old_series::OldSeries;
 use crate::results::recent::Recent;
+use crate::results::unsent::UnsentLog;
 use crate::results::volume::Volume;
 use crate::status::Board;
 use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, is_stale_nan};
@@ -118,6 +119,8 @@ pub(crate) struct History {
     pub(crate) recent: Option<Arc<Recent>>,
     /// `None` unless Thanos has left results in `--data-dir`.
     pub(crate) volume: Option<Volume>,
+    /// The same for a ruler with remote write.
+    pub(crate) unsent_log: Mutex<UnsentLog>,
     pub(crate) client: Arc<Client>,
     /// The labels that the stored series of this ruler get.
     pub(crate) external: Labels,
@@ -451,6 +454,15 @@ impl History {
         let Saved { states, foreign_states, values, fired, kept, .. } = &mut past.alerts;
         for sample in [states, foreign_states, values, fired, kept].into_iter().flatten() {
             sample.t += offset - group.query_offset;
+        }
+        if past.evaluated.is_none() {
+            let is_wanted = |state: &&Sample| {
+                range.contains(state.t) && names.matches(state.labels.get("alertname").unwrap_or_default())
+            };
+            let log = self.unsent_log.lock();
+            past.alerts
+                .states
+                .extend(log.alerts.values().filter(is_wanted).map(|state| self.without_own_labels(state.clone())));
         }
         if let Some(volume) = self.volume.as_ref().filter(|_| past.evaluated.is_none()) {
             let states = volume.latest(vec![Matcher::equal(METRIC_NAME, ALERTS_FOR_STATE), names], range).await;

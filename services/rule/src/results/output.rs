@@ -196,6 +196,10 @@ impl Output {
         *self.stored.borrow()
     }
 
+    pub(crate) fn has_several_destinations(&self) -> bool {
+        self.queues.len() > 1
+    }
+
     /// Returns the labels of a series in the first destination that stores it.
     pub(crate) fn stored_labels(&self, labels: &Labels) -> Option<Labels> {
         self.queues.iter().find_map(|queue| queue.destination.stored_labels(labels))

@@ -5,7 +5,7 @@
 //!
 //! For example, the log has results of `job:errors` until 12:00:30, and queries have them until 11:58:00. The ruler sends the later ones before its own.
 //!
-//! The invariant: the log counts as read only when a destination has answered for these results.
+//! The invariant: these results are announced as waiting, and the log counts as unread, until a destination has answered for them.
 
 use super::output::Output;
 use crate::book::selector_text;
@@ -13,7 +13,7 @@ use crate::client::{Client, Failure, Query};
 use crate::group::Shared;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
 use farview_prometheus::{WalEntry, WalTail};
-use farview_rules::Sample;
+use farview_rules::{ALERTS_FOR_STATE, Sample};
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::Arc;
@@ -47,12 +47,30 @@ fn read(folder: &Path, mut each: impl FnMut(Sample)) -> std::io::Result<()> {
     WalTail::replay(&folder.join("wal"), &mut apply, &|| Ok(()))?.check_end()
 }
 
-/// Returns the times of each metric in a log. It blocks the thread.
-fn metric_times(folder: &Path) -> BTreeMap<String, TimeRange> {
-    let mut all = BTreeMap::new();
-    let add = |sample: Sample| {
-        let times = all.entry(sample.labels.metric_name().to_owned()).or_insert(TimeRange::EMPTY);
+/// The parts of the log that the ruler needs until they are stored.
+#[derive(Debug, Default)]
+pub(crate) struct UnsentLog {
+    /// The times of the results that queries may lack, by metric. In ms.
+    pub(crate) waiting: BTreeMap<String, TimeRange>,
+    /// The last sample of each series of `ALERTS_FOR_STATE`.
+    pub(crate) alerts: HashMap<Labels, Sample>,
+}
+
+impl UnsentLog {
+    fn add(&mut self, sample: &Sample) {
+        let times = self.waiting.entry(sample.labels.metric_name().to_owned()).or_insert(TimeRange::EMPTY);
         *times = times.union(TimeRange::new(sample.t, sample.t));
+    }
+}
+
+/// Reads a log, of which all results may be unsent. It blocks the thread.
+fn survey(folder: &Path) -> UnsentLog {
+    let mut all = UnsentLog::default();
+    let add = |sample: Sample| {
+        all.add(&sample);
+        if sample.labels.metric_name() == ALERTS_FOR_STATE {
+            all.alerts.insert(sample.labels.clone(), sample);
+        }
     };
     if let Err(error) = read(folder, add) {
         tracing::error!(
@@ -87,6 +105,10 @@ impl Stored {
                     this.last_times.insert(this.key(&sample.labels.with(&name)), time);
                     this.others = this.others.max(Some(time - margin));
                 }
+            }
+            // Queries may read only one of the destinations. With the same labels, no result can count twice.
+            if margin > 0 && this.others.is_some() && output.has_several_destinations() {
+                return Self::default();
             }
             if this.others.is_some() {
                 break;
@@ -129,16 +151,20 @@ pub(crate) async fn send(shared: Arc<Shared>) {
     let folder = shared.history.folder.clone();
     let Some(segments) = farview_member::unread_log(&folder) else { return };
     let path = folder.clone();
-    let metrics = farview_host::blocking(move || metric_times(&path)).await;
+    let log = farview_host::blocking(move || survey(&path)).await;
+    let metrics = log.waiting.clone();
+    *shared.history.unsent_log.lock() = log;
     let stored = Stored::read(&shared.client, &shared.output, &metrics).await;
     let own = Arc::clone(&shared);
     let queue_all = move || {
         let mut batch = Vec::new();
         let mut count = 0;
         let mut ticket = None;
+        let mut unsent = UnsentLog::default();
         let queue = |sample| {
             if stored.lacks(&own.output, &sample) {
                 count += 1;
+                unsent.add(&sample);
                 batch.push(sample);
             }
             if batch.len() >= BATCH {
@@ -147,12 +173,17 @@ pub(crate) async fn send(shared: Arc<Shared>) {
         };
         // The first pass has reported any damage.
         drop(read(&own.history.folder, queue));
-        tracing::info!(samples = count, "sending the last results in the write-ahead log of Thanos");
+        own.history.unsent_log.lock().waiting = unsent.waiting;
+        tracing::info!(
+            samples = count,
+            "sending the last results in the write-ahead log of Thanos; a destination may refuse those that it has"
+        );
         own.output.push(batch, true).or(ticket)
     };
     if let Some(ticket) = farview_host::blocking(queue_all).await {
         shared.output.stored(ticket).await;
     }
+    shared.history.unsent_log.lock().waiting.clear();
     if let Err(error) = farview_member::mark_log_read(&folder, &segments) {
         tracing::warn!(%error, "cannot mark the write-ahead log of Thanos as sent; remove the folder wal in --data-dir");
     }

@@ -17,6 +17,7 @@ impl History {
         Self {
             recent: self.recent.clone(),
             volume: None,
+            unsent_log: Default::default(),
             notices: Arc::clone(&self.notices),
             folder: self.folder.clone(),
             client: Arc::clone(&self.client),
