@@ -98,7 +98,9 @@ async fn the_backlog_of_an_agent_without_a_replica_label_corrects_the_alerts() {
         {record: 'instance:failed', expr: 'max by (cluster, instance) (failed or 0 * up)'},
         {record: 'cluster:failed', expr: 'sum by (cluster) (instance:failed)'},
         {alert: UnseenRecorded, expr: 'cluster:failed > 0'}]},
-        {name: b, query_offset: 3m, rules: [{alert: UnseenInRange, expr: 'max_over_time(cluster:failed[1h]) > 0'}]}]";
+        {name: b, query_offset: 3m, rules: [
+        {record: 'cluster:failed_in_range', expr: 'max_over_time(cluster:failed[1h])'},
+        {alert: UnseenInRange, expr: 'cluster:failed_in_range > 0'}]}]";
     let dir = tempfile::tempdir().unwrap();
     let inbox = Inbox::start(None).await.unwrap();
     // The ruler reaches this time in 15 to 30 seconds.
@@ -157,6 +159,16 @@ async fn the_backlog_of_an_agent_without_a_replica_label_corrects_the_alerts() {
     all.ready().await.unwrap();
     arrival(&inbox, "Seen", restarted, |alert| !alert.is_firing()).await;
     assert!(inbox.named("Seen").iter().all(|alert| !alert.is_firing() || alert.arrived < pushed));
+    // It reads the corrected results from its first evaluation on.
+    arrival(&inbox, "UnseenInRange", now() + 4_000, Received::is_firing).await;
+    let began = BTreeSet::from_iter(inbox.named("UnseenInRange").iter().map(|alert| alert.starts_at));
+    let lowest = async || {
+        let text = format!("min_over_time(cluster:failed_in_range[{}ms] offset 3m)", now() - restarted);
+        all.query(&text, &[]).await.unwrap().vector()
+    };
+    farview_testkit::until("a new result is stored", async || !lowest().await.is_empty()).await;
+    assert_eq!(lowest().await[0].1, "1");
+    assert!(began.iter().all(|time| *time < restarted), "{began:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -199,4 +211,40 @@ async fn an_alert_on_a_range_is_not_resolved_before_the_silence_of_its_sender_ca
     }
     assert!(of("hot").iter().all(Received::is_firing), "{:?}", of("hot"));
     assert!(of("cooled").iter().all(|alert| alert.arrived < stopped || !alert.is_firing()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_keeps_its_start_through_a_silence_that_is_too_short_to_be_noticed() {
+    const RULES: &str = "groups: [{name: a, rules: [
+        {alert: Written, expr: 'last_over_time(hot[3s]) > 0', for: 1h},
+        {record: 'instance:hot', expr: 'last_over_time(hot[3s])'},
+        {alert: Recorded, expr: 'instance:hot > 0', for: 1h}]}]";
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let (receiver, url) = crate::receive::start_all(dir.path(), &["--no-farview.compaction"]).await;
+    let began = now();
+    let ones = |first: i64, last: i64| (first..last).step_by(1_000).map(|time| (time, 1.0));
+    let up = scrapes(began - 20 * 60_000, began + 5 * 60_000).into_iter().map(|time| (time, 1.0));
+    push(&url, &[series("a", "up", "a", up), series("a", "hot", "a", ones(began, began + 20_000))]).await;
+    let is_steady = |answer: &Answer| answer.json["infos"].to_string().contains("scrapes are pushed");
+    receiver.until("farview:rule_probe", &[], "a steady sender", is_steady).await.unwrap();
+    let mut flags = rule_arguments(dir.path(), RULES, &inbox);
+    let of_query = addresses();
+    flags.extend([format!("--query={}", of_query.0), format!("--data-dir={}/ruler", dir.path().display())]);
+    let ruler = start(dir.path(), "rule", addresses(), &flags).await;
+    let _query =
+        start(dir.path(), "query", of_query, &[receiver.grpc, ruler.grpc].map(|grpc| format!("--endpoint={grpc}")))
+            .await;
+    let starts = async || {
+        let alerts = ruler.get("/api/v1/alerts", &[]).await.unwrap().json;
+        let all = alerts["data"]["alerts"].as_array().into_iter().flatten();
+        let mut starts = Vec::from_iter(all.map(|alert| alert["activeAt"].to_string()));
+        starts.sort();
+        starts
+    };
+    farview_testkit::until("both alerts are pending", async || starts().await.len() == 2).await;
+    let first = starts().await;
+    farview_testkit::until("the samples are overdue", async || starts().await.is_empty()).await;
+    push(&url, &[series("a", "hot", "a", ones(began + 20_000, began + 5 * 60_000))]).await;
+    farview_testkit::until("the alerts have their first start", async || starts().await == first).await;
 }

@@ -290,6 +290,7 @@ impl Client {
         };
         answer.missing.retain(|input| !input.is_of_replica(&self.ruler) && !is_own(input));
         self.silent_agents.add(std::mem::take(&mut answer.silent_agents));
+        answer.late_backlog.into_iter().for_each(|times| self.late_backlogs.add(times, crate::clock::now()));
         self.late_backlogs.has_answer.notify_one();
         if let Some(text) = answer.expiry().filter(|_| query.kind != "restore") {
             if self.expiry_notice().is_none() {

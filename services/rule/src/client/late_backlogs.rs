@@ -18,13 +18,25 @@ const MAX_AGE: i64 = 3_600_000;
 /// Time after the last news of a backlog within which its rest has arrived, in ms.
 const COMPLETE_AFTER: i64 = 60_000;
 
-/// Times are in ms.
+/// A backlog counts when no part has arrived for the first of these times, or for the second one after its first part. In ms. With only its
+/// oldest samples, an incident would seem to last for the whole lookback.
+const QUIET_FOR: i64 = 10_000;
+const MAX_WAIT: i64 = 5 * 60_000;
+
+/// Some backlogs of which this process has learned. Times are in ms.
+struct News {
+    /// From the last scrape before them until the last arrival.
+    times: TimeRange,
+    learned: i64,
+    /// The time from which they count.
+    due: i64,
+}
+
 #[derive(Default)]
 struct State {
-    /// The arrival of the last known backlog.
-    arrived: i64,
-    /// The times at which this process has learned of backlogs, each with the last scrape before these.
-    news: Vec<(i64, i64)>,
+    /// The times of all known backlogs.
+    known: Option<TimeRange>,
+    news: Vec<News>,
     /// Whether some sender pushes scrapes steadily.
     has_senders: bool,
 }
@@ -37,20 +49,30 @@ pub(crate) struct LateBacklogs {
 }
 
 impl LateBacklogs {
-    /// Records the times from the last scrape before some backlogs until the last arrival, unless that is known.
-    fn add(&self, times: TimeRange, now: i64) {
+    /// Records the times from the last scrape before some backlogs until the last arrival, unless they are known.
+    pub(super) fn add(&self, times: TimeRange, now: i64) {
         let mut state = self.state.lock();
-        if times.maxt > state.arrived {
-            state.arrived = times.maxt;
-            state.news.retain(|(learned, _)| now - learned < MAX_AGE);
-            state.news.push((now, times.mint));
+        let all = state.known.map_or(times, |known| known.union(times));
+        if state.known.replace(all) == Some(all) {
+            return;
         }
+        state.news.retain(|news| now - news.learned < MAX_AGE);
+        let mut new =
+            News { times, learned: now, due: times.maxt.saturating_add(QUIET_FOR).clamp(now, now + QUIET_FOR) };
+        if let Some(part) = state.news.pop_if(|last| last.due > now && now - last.learned < MAX_WAIT) {
+            new = News { times: part.times.union(times), learned: part.learned, due: new.due.max(part.due) };
+        }
+        state.news.push(new);
     }
 
-    /// Returns the last scrape before the backlogs that have begun or finished to arrive at these times, in ms.
-    pub(crate) fn since(&self, arrival: TimeRange) -> Option<i64> {
-        let is_due = |learned: i64| arrival.contains(learned) || arrival.contains(learned + COMPLETE_AFTER);
-        self.state.lock().news.iter().filter(|(learned, _)| is_due(*learned)).map(|(_, since)| *since).min()
+    /// Returns the times of the backlogs that count from one of the times `due` on, or have done so for a minute then.
+    pub(crate) fn times(&self, due: TimeRange) -> Option<TimeRange> {
+        let is_due = |news: &&News| due.contains(news.due) || due.contains(news.due + COMPLETE_AFTER);
+        self.state.lock().news.iter().filter(is_due).map(|news| news.times).reduce(TimeRange::union)
+    }
+
+    fn is_arriving(&self) -> bool {
+        self.state.lock().news.last().is_some_and(|news| news.due > now())
     }
 
     /// Returns whether there are senders, whose samples can be late.
@@ -67,14 +89,13 @@ impl LateBacklogs {
             let lookback = (asked - answered).clamp(0, MAX_AGE) + COMPLETE_AFTER;
             let answer = client.query(Query { lookback, ..Query::instant("probe", PROBE_METRIC, asked) }).await;
             if let Ok(answer) = &answer {
-                answer.late_backlog.into_iter().for_each(|times| self.add(times, now()));
                 self.state.lock().has_senders = answer.notes.iter().any(|note| notice::quotes_steady_senders(note));
                 // A receiver that is away may know of further ones.
                 answered = if answer.missing.is_empty() { asked } else { answered };
             }
             for _ in 0..IDLE_INTERVALS {
                 sleep(INTERVAL).await;
-                if answer.is_err() || !client.silent_agents.senders().is_empty() {
+                if answer.is_err() || self.is_arriving() || !client.silent_agents.senders().is_empty() {
                     break;
                 }
             }
@@ -87,12 +108,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_part_of_a_backlog_is_reported_when_it_arrives_and_a_minute_later() {
+    fn a_backlog_is_reported_when_its_parts_have_arrived_and_a_minute_later() {
         let backlogs = LateBacklogs::default();
-        for (arrival, now) in [(100, 1_000), (100, 2_000), (200, 3_000), (200, 90_000)] {
+        for (arrival, now) in [(1_000, 1_000), (1_000, 2_000), (8_000, 9_000), (30_000, 90_000), (30_000, 95_000)] {
             backlogs.add(TimeRange::new(10, arrival), now);
         }
-        let is_reported = |time: &i64| backlogs.since(TimeRange::new(*time, *time + 999)) == Some(10);
-        assert_eq!(Vec::from_iter((0..200_000).step_by(1_000).filter(is_reported)), [1_000, 3_000, 61_000, 63_000]);
+        // The range of a rule reaches an earlier one.
+        backlogs.add(TimeRange::new(1, 2), 100_000);
+        let is_reported = |time: &i64| backlogs.times(TimeRange::new(*time, *time + 999)).is_some();
+        let reported = Vec::from_iter((0..200_000).step_by(1_000).filter(is_reported));
+        assert_eq!(reported, [18_000, 78_000, 90_000, 100_000, 150_000, 160_000]);
     }
 }

@@ -9,7 +9,7 @@
 //!
 //! The invariant: each result of a time up to the cursor is either stored or in a gap. It leaves the gap with complete data, or when it is too old.
 
-use super::corrections::correct_inputs;
+use super::corrections::with_corrections;
 use super::evaluation::evaluate;
 use super::inputs;
 use super::rule::RuleRun;
@@ -60,6 +60,19 @@ fn is_fed_back(entry: &RuleEntry, series: &Labels) -> bool {
 impl RuleRun {
     /// Returns the answer for each time, or the reason why the query is refused. Returns `None` if no query service answers.
     pub(super) async fn answers(&self, scope: &Scope, times: &[i64]) -> Option<Vec<Result<Answer, String>>> {
+        let Some(last) = times.last() else { return Some(Vec::new()) };
+        let read = || Box::pin(self.uncorrected_answers(scope, times));
+        let (mut answers, uncorrected) = with_corrections(scope, self.number, *last, read).await;
+        answers.iter_mut().flatten().flatten().for_each(|answer| answer.missing.extend(uncorrected.iter().cloned()));
+        answers
+    }
+
+    /// Like [`Self::answers`], with only those [corrections](super::corrections) that have been made already.
+    pub(super) async fn uncorrected_answers(
+        &self,
+        scope: &Scope,
+        times: &[i64],
+    ) -> Option<Vec<Result<Answer, String>>> {
         let group = scope.group();
         let entry = self.entry(scope);
         scope.shared.output.wait_for_room().await;
@@ -268,15 +281,9 @@ impl RuleRun {
         steps.splice(..0, before);
         steps.extend((is_recording && ends_gap && until < cursor).then(|| with_affected(schedule.next(until))));
         let times: Vec<i64> = steps.iter().map(|(time, _)| *time).collect();
-        let read_all = async {
-            let stored = Box::pin(self.stored_alerts(scope, &gap, &times)).await?;
-            let uncorrected = match self.is_of_backlog(&gap) {
-                true => Box::pin(correct_inputs(scope, self.number, until)).await?,
-                false => Vec::new(),
-            };
-            Some((self.answers(scope, &times).await?, stored, uncorrected))
-        };
-        let Some((answers, stored, uncorrected)) = read_all.await else {
+        let stored = Box::pin(self.stored_alerts(scope, &gap, &times)).await;
+        let answers = if stored.is_some() { self.answers(scope, &times).await } else { None };
+        let Some((answers, stored)) = answers.zip(stored) else {
             let left = schedule.times(first, until).map(|time| (time, gap.affected.clone())).collect();
             return self.gaps.fill(&gap, left, schedule.interval, now());
         };
@@ -285,9 +292,7 @@ impl RuleRun {
         // The state of an alert depends on all earlier times. If one of them lacks data, the later ones stay in the gap too.
         let previous = self.gaps.iter().find(|other| !is_recording && schedule.next(other.last) == first);
         let mut unsettled = previous.map(|other| gap.affected.intersection(&other.affected)).unwrap_or_default();
-        let uncorrected = self.affected_by(scope, &uncorrected);
         for ((time, affected), answer) in steps.into_iter().zip(answers) {
-            let affected = affected.union(&uncorrected);
             let mut affected = answer
                 .as_ref()
                 .map_or(AffectedResults::default(), |answer| affected.union(&self.affected_by(scope, &answer.missing)));

@@ -1,4 +1,4 @@
-//! Computes the recorded series that an alerting rule reads again, for the times of a [late backlog](super::late_backlogs).
+//! Computes the recorded series that a rule reads again, for the times of a [late backlog](super::late_backlogs).
 //!
 //! Stored results cannot be replaced. So the ruler keeps the samples that differ from them, and each reader sends these along with its queries.
 //! The query service puts them in the place of the stored ones.
@@ -6,7 +6,7 @@
 //! For example, a node is cut off from 12:00 to 12:30, and `cluster:errors` is 0 without it. With its backlog, the expression gives 7 at 12:10.
 //! The alerting rule `cluster:errors > 0` is evaluated again, and finds that 7.
 //!
-//! The invariant: an alerting rule is evaluated for a late backlog only with the corrections of all rules that it reads, or else lacks data.
+//! The invariant: a rule is evaluated only with the corrections of all rules that it reads, also after a restart, or else lacks data.
 
 use super::catch_up::MAX_STEPS;
 use super::inputs;
@@ -15,16 +15,21 @@ use super::rebuild::through_producers;
 use super::rule::RuleRun;
 use super::scope::Scope;
 use crate::book::{Book, may_write, selector_text};
-use crate::client::missing_input::MissingInput;
+use crate::client::missing_input::{MissingInput, RESULTS};
 use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange, is_stale_nan};
 use farview_rules::{AffectedResults, Sample};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use tokio::time::timeout;
 
 /// The lookback that finds only the results of one evaluation, in ms. The gRPC Query API has only whole seconds.
 const ONE_EVALUATION: i64 = 1_000;
+/// Time from the arrival of a backlog until rules read its corrections, in ms.
+const CORRECTED_WITHIN: i64 = 2 * 60_000;
+/// Time until the next attempt after one that has lacked data, in ms.
+const RETRY_AFTER: i64 = 30_000;
 /// The share by which a sum can change with the order of its terms.
 const ROUNDING: f64 = 1e-9;
 
@@ -46,21 +51,75 @@ fn recorders(book: &Book, reader: usize) -> Vec<usize> {
     ordered
 }
 
+/// Returns the times up to `last` at which the results of the rule `number` have to be computed again.
+fn unchecked_times(scope: &Scope, number: usize, last: i64) -> Vec<i64> {
+    let entry = &scope.board.book.rules[number];
+    let group = &scope.board.book.groups[entry.group];
+    let Some(mut status) = scope.board.rules[number].as_ref().map(|status| status.lock()) else { return Vec::new() };
+    let last = (last - scope.group().query_offset + group.query_offset).min(status.visible.until);
+    let corrections = &mut status.corrections;
+    let due = TimeRange::new(corrections.backlogs_until + 1, now());
+    corrections.backlogs_until = due.maxt;
+    if let Some(late) = scope.shared.client.late_backlogs.times(due) {
+        corrections.add_unchecked(TimeRange::new(late.mint + group.query_offset + 1, late.maxt + CORRECTED_WITHIN));
+    }
+    let oldest = now() - MAX_AGE - entry.needed_past;
+    corrections.unchecked.take_if(|times| times.maxt < oldest);
+    let wanted = corrections.unchecked.map(|times| times.intersect(TimeRange::new(oldest, last)));
+    wanted.into_iter().flat_map(|times| group.schedule.times(times.mint, times.maxt)).collect()
+}
+
+/// Has the results that the rule `reader` reads for these evaluation times computed again.
+pub(super) fn recheck_inputs(scope: &Scope, reader: usize, times: TimeRange) {
+    let book = &scope.board.book;
+    for number in recorders(book, reader) {
+        let group = &book.groups[book.rules[number].group];
+        let shift = group.query_offset - scope.group().query_offset;
+        // A reader may have got the result before the last one.
+        let own = TimeRange::new(times.mint + shift - 2 * group.schedule.interval, times.maxt + shift);
+        scope.board.rules[number].iter().for_each(|status| status.lock().corrections.add_unchecked(own));
+    }
+}
+
 /// Corrects the results that the rule `reader` reads up to its evaluation time `last`. Returns the data that are missing for this, or `None`
 /// if no query service answers.
-pub(super) async fn correct_inputs(scope: &Scope, reader: usize, last: i64) -> Option<Vec<MissingInput>> {
+async fn correct_inputs(scope: &Scope, reader: usize, last: i64) -> Option<Vec<MissingInput>> {
     let mut missing_inputs = Vec::new();
     for number in recorders(&scope.board.book, reader) {
         let entry = &scope.board.book.rules[number];
-        let Some(status) = &scope.board.rules[number] else { continue };
-        let own = scope.of_group(entry.group);
+        let times = unchecked_times(scope, number, last);
+        let Some(status) = scope.board.rules[number].as_ref().filter(|_| !times.is_empty()) else { continue };
         // This copy of the rule stores nothing.
         let mut run = RuleRun::new(Arc::clone(&entry.rule));
         run.number = number;
         run.status = Arc::clone(status);
-        missing_inputs.extend(run.correct(&own, last - scope.group().query_offset + own.group().query_offset).await?);
+        missing_inputs.extend(run.correct(&scope.of_group(entry.group), &times).await?);
     }
     Some(through_producers(scope, reader, &missing_inputs))
+}
+
+/// Calls `read` for the rule `reader` after the results that it reads up to the time `last` have been corrected. Also returns the data that
+/// this has lacked.
+pub(super) async fn with_corrections<T, F: Future<Output = T>>(
+    scope: &Scope,
+    reader: usize,
+    last: i64,
+    read: impl Fn() -> F,
+) -> (T, Vec<MissingInput>) {
+    let is_due = || {
+        let mut all = recorders(&scope.board.book, reader).into_iter();
+        all.any(|number| !unchecked_times(scope, number, last).is_empty())
+    };
+    if !is_due() {
+        let result = read().await;
+        // After a start, only the answer tells of a backlog.
+        if !is_due() {
+            return (result, Vec::new());
+        }
+    }
+    let missing = timeout(scope.time_for_second_query(), Box::pin(correct_inputs(scope, reader, last))).await;
+    let unfinished = || vec![MissingInput::of(RESULTS, "recorded series are being computed again for a late backlog")];
+    (read().await, missing.ok().flatten().unwrap_or_else(unfinished))
 }
 
 /// Returns the stored samples of a metric for each evaluation time, unless that query is refused. Returns `None` if no query service answers.
@@ -130,38 +189,34 @@ impl Comparison {
 }
 
 impl RuleRun {
-    /// Returns the times up to `last` whose results have to be computed again.
-    fn unchecked_times(&self, scope: &Scope, last: i64) -> Vec<i64> {
-        let group = scope.group();
-        let mut status = self.status.lock();
-        let last = last.min(status.visible.until);
-        let corrections = &mut status.corrections;
-        let arrival = TimeRange::new(corrections.backlogs_until + 1, now());
-        corrections.backlogs_until = arrival.maxt;
-        if let Some(since) = scope.shared.client.late_backlogs.since(arrival) {
-            let late = TimeRange::new(since + group.query_offset + 1, arrival.maxt);
-            corrections.unchecked = Some(corrections.unchecked.map_or(late, |known| known.union(late)));
+    /// Corrects the results of a recording rule for these times. Returns the same as [`correct_inputs`].
+    async fn correct(&mut self, scope: &Scope, mut times: &[i64]) -> Option<Vec<MissingInput>> {
+        if let Some((missing_inputs, _)) =
+            self.status.lock().corrections.waiting.clone().filter(|(_, next)| *next > now())
+        {
+            return Some(missing_inputs);
         }
-        let wanted = corrections.unchecked.map(|times| times.intersect(TimeRange::new(now() - MAX_AGE, last)));
-        wanted.into_iter().flat_map(|times| group.schedule.times(times.mint, times.maxt)).collect()
-    }
-
-    /// Corrects the results of a recording rule up to the time `last`. Returns the same as [`correct_inputs`].
-    async fn correct(&mut self, scope: &Scope, last: i64) -> Option<Vec<MissingInput>> {
         let mut missing_inputs = Vec::new();
-        let times = self.unchecked_times(scope, last);
-        let unchecked = self.status.lock().corrections.unchecked;
-        let mut expected = unchecked;
-        for times in times.chunks(MAX_STEPS as usize) {
-            missing_inputs.extend(self.correct_times(scope, times).await?);
+        let mut expected = self.status.lock().corrections.unchecked;
+        while !times.is_empty() {
+            let count = {
+                let corrections = &mut self.status.lock().corrections;
+                corrections.interruptions = (corrections.interruptions + 1).min(MAX_STEPS.ilog2() + 1);
+                (MAX_STEPS as usize >> (corrections.interruptions - 1)).min(times.len())
+            };
+            missing_inputs.extend(self.correct_times(scope, &times[..count]).await?);
             let corrections = &mut self.status.lock().corrections;
+            corrections.interruptions = corrections.interruptions.saturating_sub(2);
             // Another reader may have added a backlog meanwhile.
             if missing_inputs.is_empty() && corrections.unchecked == expected {
-                expected = unchecked.map(|all| TimeRange::new(times[times.len() - 1] + 1, all.maxt));
+                expected = expected.map(|all| TimeRange::new(times[count - 1] + 1, all.maxt));
                 expected.take_if(|left| left.is_empty());
                 corrections.unchecked = expected;
             }
+            times = &times[count..];
         }
+        let next = now() + RETRY_AFTER;
+        self.status.lock().corrections.waiting = (!missing_inputs.is_empty()).then(|| (missing_inputs.clone(), next));
         Some(missing_inputs)
     }
 
@@ -184,7 +239,7 @@ impl RuleRun {
             entry.namesakes.iter().filter(may_have_written).eq([&number])
         };
         let stored = stored_results(scope, &entry.rule.name, times).await?;
-        let answers = self.answers(scope, times).await?;
+        let answers = self.uncorrected_answers(scope, times).await?;
         let mut missing_inputs = Vec::new();
         let mut has_dropped = false;
         for ((&time, answer), stored) in times.iter().zip(answers).zip(stored) {

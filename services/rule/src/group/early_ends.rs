@@ -6,15 +6,26 @@
 //! For example, the last scrape of `west` is that of 12:00:00. Its rate of errors falls below the threshold at 12:00:20. The evaluation at
 //! 12:00:50 gets the info that `west` is late, and reopens the alert. Alertmanager would have resolved it at 12:01:25.
 //!
-//! The invariant: an alert is resolved in Alertmanager only after an evaluation that would know of a silence at the time of its end.
+//! A shorter silence is never reported. So the ruler also evaluates the time of each such end again, when these samples have arrived.
+//!
+//! The invariant: an alert is resolved in Alertmanager only after its end has been confirmed, and no silence has been reported for that time.
 
+use super::catch_up::MAX_STEPS;
+use super::corrections::recheck_inputs;
+use super::evaluation::evaluate;
 use super::rule::RuleRun;
 use super::scope::Scope;
 use super::unanswered::Rules;
 use crate::client::missing_input::MissingInput;
+use crate::clock::now;
 use crate::notifier::late::USUAL_LATENESS;
+use farview_model::rules::AlertState;
+use farview_model::{Labels, TimeRange};
 use farview_rules::{AffectedResults, Alert, Notification, RuleState, Strategy};
 use farview_storeapi::SenderInfo;
+use std::collections::HashSet;
+use std::sync::Arc;
+use tokio::time::timeout;
 
 /// Maximum time from an overdue scrape until answers mention the silence of its agent, in ms.
 pub(super) const NOTICED_WITHIN: i64 = 45_000;
@@ -23,6 +34,11 @@ pub(super) const NOTICED_WITHIN: i64 = 45_000;
 pub(super) fn just_resolved<'a>(state: &'a RuleState, scope: &Scope, t: i64) -> impl Iterator<Item = &'a Alert> {
     let resolved = state.resolved_since(t - scope.group().schedule.interval - NOTICED_WITHIN);
     resolved.filter(move |alert| alert.unanswered.is_none() && alert.resolved_at < Some(t))
+}
+
+fn has_senders(scope: &Scope) -> bool {
+    let client = &scope.shared.client;
+    client.late_backlogs.are_possible() || !client.silent_agents.senders().is_empty()
 }
 
 impl RuleRun {
@@ -34,14 +50,59 @@ impl RuleRun {
             && Rules::behind(scope, self.number).has_range()
     }
 
+    /// Returns the alerts that the evaluation for the time `t` could end too early.
+    pub(super) fn alerts_to_recheck(&self, scope: &Scope, t: i64) -> Vec<Alert> {
+        let is_recent = now() - t < NOTICED_WITHIN;
+        let applies =
+            is_recent && self.state.alerts().next().is_some() && has_senders(scope) && self.may_end_early(scope);
+        self.state.alerts().filter(|_| applies).cloned().collect()
+    }
+
+    /// Remembers those of the [`Self::alerts_to_recheck`] that the evaluation has ended.
+    pub(super) fn note_ends(&mut self, t: i64, mut alerts: Vec<Alert>) {
+        if !alerts.is_empty() {
+            let active = HashSet::<&Labels>::from_iter(self.state.alerts().map(|alert| &alert.labels));
+            alerts.retain(|alert| !active.contains(&alert.labels));
+            self.recent_ends.extend((!alerts.is_empty()).then_some((t, alerts)));
+        }
+    }
+
+    /// Continues the alerts whose end was only due to late samples. `t` is the time that is evaluated next.
+    pub(super) async fn recheck_ends(&mut self, scope: &Scope, t: i64) {
+        while let Some(end) = self.recent_ends.keys().next().copied().filter(|end| t - end >= NOTICED_WITHIN) {
+            let times = Vec::from_iter(scope.group().schedule.times(end, t - 1).take(MAX_STEPS as usize));
+            let found = timeout(scope.time_for_second_query(), Box::pin(self.active_at(scope, &times))).await;
+            let found = found.unwrap_or_default();
+            for alert in self.recent_ends.remove(&end).into_iter().flatten() {
+                // A firing alert ends again if a later time was right. A pending one must not fire on a condition that had a break.
+                let needed = if alert.state == AlertState::Firing { 1 } else { times.len() };
+                if found.get(..needed).is_some_and(|found| found.iter().all(|active| active.contains(&alert.labels))) {
+                    self.state.take_back(alert);
+                }
+            }
+        }
+    }
+
+    /// Returns the alerts whose condition holds at each of these times, as far as that is known.
+    async fn active_at(&self, scope: &Scope, times: &[i64]) -> Vec<HashSet<Labels>> {
+        let Some((first, last)) = times.first().zip(times.last()) else { return Vec::new() };
+        recheck_inputs(scope, self.number, TimeRange::new(*first, *last));
+        let mut all = Vec::new();
+        for (time, answer) in times.iter().zip(self.answers(scope, times).await.unwrap_or_default()) {
+            let mut state = RuleState::new(Arc::clone(self.state.rule()));
+            let samples = answer.map(|answer| answer.samples).unwrap_or_default();
+            drop(evaluate(&mut state, scope, self.number, *time, samples, &mut AffectedResults::default()).await);
+            all.push(state.alerts().map(|alert| alert.labels.clone()).collect());
+        }
+        all
+    }
+
     /// Puts off the end of the alerts that the evaluation for the time `t` has resolved, if a later one may reopen them.
     pub(super) fn hold_early_ends(&self, scope: &Scope, t: i64, alerts: &[Notification]) {
         let group = scope.group();
-        let client = &scope.shared.client;
         let notifier = &scope.shared.notifier;
         let ended = Vec::from_iter(alerts.iter().filter(|alert| alert.resolved && alert.ends_at == t));
-        let may_be_silent = || client.late_backlogs.are_possible() || !client.silent_agents.senders().is_empty();
-        if !ended.is_empty() && may_be_silent() && self.may_end_early(scope) {
+        if !ended.is_empty() && has_senders(scope) && self.may_end_early(scope) {
             let until = group.schedule.next(t + NOTICED_WITHIN - 1) + USUAL_LATENESS;
             for labels in ended.into_iter().filter_map(|alert| notifier.labels(&alert.labels)) {
                 notifier.hold(labels.hash64(), until);

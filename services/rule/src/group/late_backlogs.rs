@@ -48,7 +48,7 @@ impl StoredAlerts {
 impl RuleRun {
     /// Returns whether a late backlog is among the reasons of a gap. A gap that is joined with another one, or waits for a source, can get
     /// the name of that source.
-    pub(super) fn is_of_backlog(&self, gap: &Gap) -> bool {
+    fn is_of_backlog(&self, gap: &Gap) -> bool {
         self.backlog_times.overlaps(TimeRange::new(gap.first, gap.last))
             || gap.affected.patterns().iter().any(|pattern| &*pattern.source == SOURCE)
     }
@@ -61,8 +61,8 @@ impl RuleRun {
         let Some(cursor) = self.cursor().filter(|_| applies) else { return };
         let arrival = TimeRange::new(self.backlogs_until + 1, now());
         self.backlogs_until = arrival.maxt;
-        if let Some(since) = scope.shared.client.late_backlogs.since(arrival) {
-            let first = group.schedule.next((since + group.query_offset).max(cursor - MAX_AGE));
+        if let Some(times) = scope.shared.client.late_backlogs.times(arrival) {
+            let first = group.schedule.next((times.mint + group.query_offset).max(cursor - MAX_AGE));
             let earlier = if self.gaps.is_empty() { TimeRange::EMPTY } else { self.backlog_times };
             self.backlog_times = earlier.union(TimeRange::new(first, cursor));
             self.add_gap(scope, Gap::new(first, cursor, AffectedResults::total(SOURCE)));

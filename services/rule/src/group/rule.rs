@@ -1,5 +1,6 @@
 //! One rule of a running group, and its evaluation for the current time.
 
+use super::corrections::with_corrections;
 use super::evaluation::evaluate;
 use super::inputs::{self, Inputs, LOOKBACK};
 use super::late_backlogs;
@@ -19,9 +20,9 @@ use crate::results::old_series::OldSeries;
 use crate::status::gaps::{Gap, Gaps};
 use crate::status::{Attempt, Health, Incomplete, RuleStatus, Visible};
 use farview_model::{Labels, TimeRange, is_stale_nan};
-use farview_rules::{AffectedResults, Output, Rule, RuleState, Sample, Strategy};
+use farview_rules::{AffectedResults, Alert, Output, Rule, RuleState, Sample, Strategy};
 use parking_lot::Mutex;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -133,6 +134,8 @@ pub(crate) struct RuleRun {
     pub(super) backlog_times: TimeRange,
     /// Whether such a gap is new. It is filled before the present, in which a pending alert could fire although it had healed.
     pub(super) has_late_backlog: bool,
+    /// The alerts that may have [ended too early](super::early_ends), by the times of their ends.
+    pub(super) recent_ends: BTreeMap<i64, Vec<Alert>>,
     is_slow: bool,
     /// The time since which each answer may have had a part of a write request, in ms.
     parts_since: Option<i64>,
@@ -178,6 +181,7 @@ impl RuleRun {
             backlogs_until: now() - 60_000,
             backlog_times: TimeRange::EMPTY,
             has_late_backlog: false,
+            recent_ends: BTreeMap::new(),
             is_slow: false,
             parts_since: None,
         }
@@ -290,12 +294,21 @@ impl RuleRun {
         if may_catch_up && is_healthy || pass.may_catch_up && std::mem::take(&mut self.has_late_backlog) {
             return Ok(Step::CatchUp(Vec::new()));
         }
-        let mut inputs = inputs::of_present(scope, self.number, t);
-        let mut missing_inputs = std::mem::take(&mut inputs.missing_inputs);
-        if group.strategy == Strategy::Abort && !missing_inputs.is_empty() {
-            return Err(missing_inputs);
+        if group.strategy == Strategy::Abort {
+            let missing_inputs = inputs::missing_inputs(scope, self.number, t, true);
+            if !missing_inputs.is_empty() {
+                return Err(missing_inputs);
+            }
         }
-        let (mut result, missing, has_warnings) = match self.query(scope, t, &inputs).await {
+        self.recheck_ends(scope, t).await;
+        let this = &*self;
+        let read = || async move {
+            let inputs = inputs::of_present(scope, this.number, t);
+            (this.query(scope, t, &inputs).await, inputs)
+        };
+        let ((answer, mut inputs), uncorrected) = with_corrections(scope, self.number, t, read).await;
+        let mut missing_inputs = [std::mem::take(&mut inputs.missing_inputs), uncorrected].concat();
+        let (mut result, missing, has_warnings) = match answer {
             Err(Failure::Unavailable(text)) => {
                 self.delivered_until = None;
                 self.affected_by_query = AffectedResults::total(QUERY_SERVICE);
@@ -427,12 +440,14 @@ impl RuleRun {
         );
         let affected = &self.deferred(scope, t, affected);
         let mut with_labels = affected.clone();
+        let active = self.alerts_to_recheck(scope, t);
         let output = match result {
             Ok(samples) => evaluate(&mut self.state, scope, self.number, t, samples, &mut with_labels)
                 .await
                 .map_err(|error| error.to_string()),
             Err(error) => Err(error),
         };
+        self.note_ends(t, active);
         if with_labels != *affected {
             self.affected_by_query = self.affected_by_query.union(&with_labels);
             self.delivered_until = None;

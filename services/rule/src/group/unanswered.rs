@@ -125,6 +125,7 @@ impl<'a> Rules<'a> {
     /// Returns whether a result changes as soon as a scrape is overdue. Without a range, the last samples count for the whole lookback.
     pub(super) fn has_range(&self) -> bool {
         self.0.iter().flat_map(|entry| &entry.selectors).any(|selector| selector.reads_past)
+            || self.0.iter().any(|entry| entry.rule.query.contains("timestamp("))
     }
 
     fn keeps(&self, label: &str) -> bool {

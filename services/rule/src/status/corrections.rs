@@ -2,6 +2,7 @@
 //!
 //! [`crate::group`] computes them, and the rules that read the series send them along with their queries.
 
+use crate::client::missing_input::MissingInput;
 use farview_model::TimeRange;
 use farview_rules::Sample;
 use std::collections::BTreeMap;
@@ -19,9 +20,17 @@ pub(crate) struct Corrections {
     pub(crate) backlogs_until: i64,
     /// The times whose stored results may lack a backlog, and have not been computed again.
     pub(crate) unchecked: Option<TimeRange>,
+    /// Number of attempts in a row that were interrupted. Each one halves the number of times that are computed at once.
+    pub(crate) interruptions: u32,
+    /// The data that the last attempt has lacked, and the time of the next one.
+    pub(crate) waiting: Option<(Vec<MissingInput>, i64)>,
 }
 
 impl Corrections {
+    pub(crate) fn add_unchecked(&mut self, times: TimeRange) {
+        self.unchecked = Some(self.unchecked.map_or(times, |known| known.union(times)));
+    }
+
     /// Replaces the corrections of a time. Returns whether it has dropped the oldest ones to make room.
     pub(crate) fn set(&mut self, t: i64, samples: Vec<Sample>) -> bool {
         self.samples += samples.len();

@@ -113,6 +113,11 @@ impl Alert {
         self.state = AlertState::Firing;
         self.resolved_at = None;
         self.keep_firing_since = None;
+        self.send_again();
+    }
+
+    /// Makes its next notification due at once.
+    pub(crate) fn send_again(&mut self) {
         self.last_sent_at = None;
     }
 

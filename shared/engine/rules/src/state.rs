@@ -114,6 +114,14 @@ impl RuleState {
         self.alerts.insert(alert.labels.clone(), alert);
     }
 
+    /// Continues a pending or firing alert that has ended for lack of data, unless it is firing again.
+    pub fn take_back(&mut self, mut alert: Alert) {
+        if self.fired_since(&alert.labels, i64::MAX).is_none() {
+            alert.send_again();
+            self.alerts.insert(alert.labels.clone(), alert);
+        }
+    }
+
     /// Returns an alert if it is firing, or was resolved at or after a time in ms. Resolved alerts are forgotten after a while.
     pub fn fired_since(&self, labels: &Labels, time: i64) -> Option<&Alert> {
         let alert = self.alerts.get(labels).filter(|alert| alert.fired_at.is_some());
