@@ -672,10 +672,11 @@ async fn the_last_user_can_be_removed_and_the_doctor_reports_an_empty_access_fil
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_doctor_reports_a_tenant_label_that_no_series_has() {
-    for (label, is_reported) in [("team", true), ("tenant_id", false)] {
+    let tenant = "{name: shop, token: other, query: [shop]}";
+    for (label, user, is_reported) in [("team", tenant, true), ("tenant_id", tenant, false), ("team", "", false)] {
         let dir = tempfile::tempdir().unwrap();
         let users = dir.path().join("users.yml");
-        std::fs::write(&users, "users: [{name: root, token: secret, query_all: true}]").unwrap();
+        std::fs::write(&users, format!("users: [{{name: root, token: secret, query_all: true}}, {user}]")).unwrap();
         let (all, url) = start_all(dir.path(), &[]).await;
         push(&url, now()).await;
         let flags = [

@@ -103,6 +103,8 @@ pub struct Service {
     pub explicit: BTreeSet<String>,
     /// The errors of flags and files that cannot be loaded.
     pub invalid: Vec<String>,
+    /// Whether it has an access file in which no user may query a tenant.
+    pub has_no_tenant_readers: bool,
     /// The ports on which it is going to listen, with the flag that sets each. Only manifests have them.
     pub ports: Vec<(String, u16)>,
     /// The notes of `/-/ready`.

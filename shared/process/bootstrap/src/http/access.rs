@@ -160,11 +160,11 @@ impl Access {
         Ok(Self { path: path.to_owned(), tenant_header, loaded })
     }
 
-    /// Lets the doctor know if the file has become invalid. Users that were removed from it still have their rights then.
+    /// Lets the doctor know whether users query tenants, and if the file has become invalid. Removed users still have their rights then.
     pub fn report_to(&self, reporter: &farview_facts::Reporter) {
         let this = self.clone();
         reporter.add_known(move |own| {
-            this.current();
+            own.has_no_tenant_readers = this.current().users.values().all(|user| user.query.is_empty());
             own.invalid.extend(this.loaded.lock().error.iter().map(|error| format!("--farview.access-file: {error}")));
         });
     }

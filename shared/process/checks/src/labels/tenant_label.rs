@@ -26,7 +26,9 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
                 format!("Set --query.tenant-label-name={set}."),
             );
             findings.push(finding.at(query));
-        } else if facts.metrics.as_ref().is_some_and(|metrics| metrics.lack_tenant_label) {
+        } else if !query.has_no_tenant_readers
+            && facts.metrics.as_ref().is_some_and(|metrics| metrics.lack_tenant_label)
+        {
             let finding = Finding::new(
                 Critical,
                 format!("The query service selects tenants by the label {enforced}, but no series has it."),
