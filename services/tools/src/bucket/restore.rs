@@ -192,7 +192,7 @@ impl Tool for Restore {
             }));
             let earlier = states.times.iter().filter(|time| **time < state.time).count();
             write!(out, "this restore uses the backup's state of {}", rfc3339(state.time))?;
-            if earlier > 0 {
+            if earlier > 0 && self.state.is_none() {
                 write!(out, "; to choose an earlier state, use --state")?;
             }
             writeln!(out)?;
