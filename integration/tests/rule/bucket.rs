@@ -698,3 +698,30 @@ async fn a_member_takes_over_the_groups_of_another_one_without_the_bucket() {
     server.heal();
     assert_each_second(&query.url(), "clock", began).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn results_on_a_volume_of_thanos_are_missed_while_a_ruler_opens_its_journal_late() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let time = now() - 72 * 3_600_000;
+    let volume = crate::takeover::volume_with_log(dir, time).await;
+    std::fs::rename(volume.join("default-tenant"), dir.join("data")).unwrap();
+    let server = empty_bucket(dir).await;
+    server.inject(|_, _| Some(Fault::Refuse(503, None)));
+    let inbox = Inbox::start(None).await.unwrap();
+    let [of_query, of_ruler] = [addresses(), addresses()];
+    let mut args = rule_arguments(dir, "groups: []", &inbox);
+    args.extend(s3_arguments(dir, &server, of_query.0));
+    let ruler = start(dir, "rule", of_ruler, &args).await;
+    let args = [format!("--endpoint={}", ruler.grpc), "--farview.probe-interval=1h".to_owned()];
+    let query = start(dir, "query", of_query, &args).await;
+    let logged = format!("logged @ {}", time / 1_000 + 1);
+    let is_closed =
+        |answer: &farview_integration::process::Answer| answer.warnings().concat().contains("cannot be opened");
+    query.until(&logged, &[], "a warning about the journal", is_closed).await.unwrap();
+
+    // The query service still has the first announcement, and no store has the blocks.
+    server.inject(|_, _| None);
+    let answer = query.until(&logged, &[], "an open journal", |answer| !is_closed(answer)).await.unwrap();
+    assert!(!answer.warnings().is_empty(), "{}", answer.json);
+}

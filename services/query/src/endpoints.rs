@@ -76,8 +76,9 @@ impl Probe for InfoProbe {
 
     fn is_same_party(&self, before: &EndpointInfo, now: &EndpointInfo) -> bool {
         // A process that restarts with the same data is the same endpoint. One with another component or other labels
-        // is not.
+        // is not. Nor is Farview in the place of Thanos, because it does not serve the data of the volume.
         before.component == now.component
+            && before.version.is_empty() == now.version.is_empty()
             && (before.label_sets == now.label_sets
                 || (!now.instance_id.is_empty() && before.instance_id == now.instance_id))
     }
@@ -491,17 +492,18 @@ impl Endpoints {
             delayed.retain(|sender| self.selector.keeps(&sender.labels));
             missing.extend(ledger.late_senders(criteria, farview_host::now()));
         }
-        drop(ledger);
         missing.retain(|missing| missing.unknown || self.selector.keeps(&missing.labels));
         for missing in &mut missing {
             missing.replica_answers &= !self.unique_series.may_match(&missing.address, criteria.matchers);
         }
+        // A later ledger could know of blocks that the stores in `all` have not announced.
+        let unserved = unserved::until(&all, &ledger, &missing, &self.selector, criteria);
+        drop(ledger);
         if !missing.is_empty() {
             self.explain(&mut missing, &all);
         }
         missing.extend(unserved::unselected(&all, &self.selector, criteria));
         let known = all.len();
-        let unserved = unserved::until(&all, &self.ledger.read(), &missing, &self.selector, criteria);
         let lost_label = unserved::lost_label(&all, criteria);
         let mut skipped = Vec::new();
         let mut servers = HashSet::new();

@@ -66,7 +66,11 @@ impl Info for ReceiverInfo {
         // Query services use this answer for some seconds. It must therefore cover the samples that may arrive meanwhile: late ones, and
         // those of new tenants, which match the common labels.
         let oldest = window_of(journal.now().saturating_sub(rules.max_age));
-        let range = TimeRange::new(journal.oldest_window().unwrap_or(oldest).min(oldest), i64::MAX);
+        let is_open = journal.announce_if_open();
+        // Without the journal, only the answers of this receiver tell that its volume may be missing.
+        let inherited = shards.inherited.as_ref().filter(|_| !is_open).map(|volume| volume.times.mint);
+        let oldest = [journal.oldest_window(), inherited].into_iter().flatten().fold(oldest, i64::min);
+        let range = TimeRange::new(oldest, i64::MAX);
         let streams: Vec<Labels> = journal.head().streams().iter().map(|stream| stream.external().clone()).collect();
         // If a store is missing, query services rely on the receivers for this range.
         let held = TimeRange::new(journal.complete_from().max(first_sample(journal)), i64::MAX);
@@ -82,8 +86,8 @@ impl Info for ReceiverInfo {
             bucket_id: self.bucket_id,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             notices: journal.problems().into_iter().chain(problems).collect(),
-            data_version: if journal.is_open() { JournalTimeline::version(shards.slots) } else { 0 },
-            shards: journal.is_open().then_some(shards),
+            data_version: if is_open { JournalTimeline::version(shards.slots) } else { 0 },
+            shards: is_open.then_some(shards),
             senders,
             abandoned: self.abandoned.exchange(request.farview_abandoned, journal.now()),
             ..EndpointInfo::default()

@@ -17,7 +17,8 @@ pub(super) fn until(
     criteria: &EndpointCriteria<'_>,
 ) -> Option<i64> {
     // The ledger reports the stores that are away.
-    if criteria.api != Api::Store || missing.iter().any(|one| one.component == Component::STORE) {
+    if criteria.api != Api::Store || missing.iter().any(|one| one.component == Component::STORE && !one.replica_answers)
+    {
         return None;
     }
     let may_serve = |endpoint: &Endpoint| match endpoint.info.as_ref().map(|info| info.role()) {

@@ -108,14 +108,18 @@ impl Info for RulerInfo {
             let board = Arc::clone(&self.board.borrow());
             info.metric_names = self.metric_names(journal, &board).await;
             let oldest = window_of(journal.now().saturating_sub(self.catch_up).saturating_sub(board.book.max_offset()));
-            let range = TimeRange::new(journal.oldest_window().unwrap_or(oldest).min(oldest), i64::MAX);
+            let is_open = journal.announce_if_open();
+            // Without the journal, only the answers of this ruler tell that its volume may be missing.
+            let inherited = self.volume.as_ref().filter(|_| !is_open).map(|volume| volume.state().times.mint);
+            let oldest = [journal.oldest_window(), inherited].into_iter().flatten().fold(oldest, i64::min);
+            let range = TimeRange::new(oldest, i64::MAX);
             let held = TimeRange::new(journal.complete_from(), i64::MAX);
             let tsdbs = info.label_sets.iter().map(|labels| TsdbInfo { labels: labels.clone(), range: held }).collect();
             info.store =
                 Some(StoreInfo { range, supports_sharding: true, supports_without_replica_labels: true, tsdbs });
             info.notices = journal.problems();
             info.notices.extend(self.volume.as_ref().and_then(|volume| volume.state().problem()));
-            match journal.is_open() {
+            match is_open {
                 true => info.data_version = data_version,
                 false => info.shards = None,
             }

@@ -8,9 +8,13 @@ use farview_storeapi::{Notice, notice};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// The cuts of samples that are not stored have numbers from here on. The catalog never gets that far.
 const UNSTORED: u64 = 1 << 62;
+/// Time for which a query service may use an announcement.
+const ANNOUNCEMENT_AGE: Duration = Duration::from_secs(15);
 
 pub(crate) struct Opening {
     /// The start of the member, in ms.
@@ -19,11 +23,18 @@ pub(crate) struct Opening {
     error: Mutex<String>,
     /// The newest cut with samples that are not stored; 0 if there is none.
     newest: AtomicU64,
+    /// The last time at which the member has announced itself without its journal.
+    announced: Mutex<Option<Instant>>,
 }
 
 impl Opening {
     pub(crate) fn new(since: i64) -> Self {
-        Self { since, error: Mutex::new("the bucket has not answered yet".to_owned()), newest: AtomicU64::new(0) }
+        Self {
+            since,
+            error: Mutex::new("the bucket has not answered yet".to_owned()),
+            newest: AtomicU64::new(0),
+            announced: Mutex::default(),
+        }
     }
 }
 
@@ -45,6 +56,15 @@ impl Journal {
         !self.catalog.id().is_empty()
     }
 
+    /// Like [`Self::is_open`], for an announcement. One without the journal lacks the slots, and the blocks that were taken over from Thanos.
+    pub fn announce_if_open(&self) -> bool {
+        let is_open = self.is_open();
+        if !is_open {
+            *self.opening.announced.lock() = Some(Instant::now());
+        }
+        is_open
+    }
+
     /// Returns the reason why it is not open.
     pub fn opening_error(&self) -> Option<String> {
         (!self.is_open()).then(|| format!("the journal cannot be opened: {}", self.opening.error.lock()))
@@ -52,9 +72,18 @@ impl Journal {
 
     /// Describes the samples that answers lack while it is not open.
     pub(crate) fn opening_notice(&self) -> Option<Notice> {
-        let error = self.opening_error()?;
+        Some(self.lacks_earlier_samples(&self.opening_error()?))
+    }
+
+    /// Continues the [`Self::opening_notice`] for a client that names no slots, because it may still use an announcement of that time.
+    pub(crate) fn announcement_notice(&self) -> Option<Notice> {
+        let is_recent = self.opening.announced.lock().is_some_and(|time| time.elapsed() < ANNOUNCEMENT_AGE);
+        (is_recent && self.is_open()).then(|| self.lacks_earlier_samples("the journal has just been opened"))
+    }
+
+    fn lacks_earlier_samples(&self, reason: &str) -> Notice {
         let since = rfc3339_seconds(self.opening.since);
-        Some(notice::journal_behind(None, &format!("before {since}, or to other members, may be missing: {error}")))
+        notice::journal_behind(None, &format!("before {since}, or to other members, may be missing: {reason}"))
     }
 
     /// Serves records that are not stored, for two to four hours. That is about the time for which stored ones stay in memory.

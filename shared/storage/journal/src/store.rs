@@ -314,6 +314,7 @@ impl JournalStore {
         let slots = if is_open { requested.unwrap_or(progress.reader.slots) } else { Slots::ALL };
         journal.check_held(&progress, slots)?;
         let mut missing = journal.missing(&progress, range);
+        missing.extend(journal.announcement_notice().filter(|_| requested.is_none()));
         for notice in &mut missing {
             // Services with other labels may share the journal.
             let streams = journal.head.streams();
