@@ -126,7 +126,10 @@ impl Ledger {
                     continue;
                 }
                 let has_late = |((_, info), _): &&Holder<'_>| record.late_from.is_none() || info.role() != Role::Store;
-                let own = holders.get(labels).into_iter().flatten().filter(has_late);
+                let is_foreign = |((_, info), _): &&Holder<'_>| {
+                    record.is_foreign_to(info.shards.as_ref().and_then(|shards| shards.rules.as_ref()))
+                };
+                let own = holders.get(labels).into_iter().flatten().filter(|one| has_late(one) && !is_foreign(one));
                 let gaps = self.gaps_of((record, labels, range), own, criteria, now);
                 if gaps.is_empty() {
                     continue;

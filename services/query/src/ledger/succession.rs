@@ -28,6 +28,15 @@ enum Evidence {
 /// The available endpoints, by their label sets.
 type Holders<'a> = HashMap<Labels, Vec<(&'a Record, TimeRange)>>;
 
+/// Returns the endpoints that may have the data of a record with these labels.
+fn holders_for<'a>(
+    record: &'a Record,
+    labels: &Labels,
+    holders: &'a Holders<'_>,
+) -> impl Iterator<Item = &'a (&'a Record, TimeRange)> + use<'a> {
+    holders.get(labels).into_iter().flatten().filter(|(other, _)| !record.is_foreign_to(other.rules.as_ref()))
+}
+
 impl Ledger {
     /// Updates the records of absent endpoints. `arrived` has the addresses that have just become available.
     pub(super) fn settle(&mut self, mut arrived: Vec<String>, now: SystemTime) {
@@ -170,7 +179,7 @@ impl Ledger {
         let has_left = || old.address == new.address || !self.listed.contains_key(&old.address);
         match (evidence, old.scraped().zip(new.scraped())) {
             (Evidence::Data, _) if old.is_store() => old.is_twin(new),
-            (Evidence::Data, _) => old.shares_labels(new),
+            (Evidence::Data, _) => old.shares_labels(new) && !old.is_foreign_to(new.rules.as_ref()),
             (Evidence::Bucket, _) => {
                 // The replicas of a shard of Thanos are no known twins, so each needs its own successor.
                 let is_copy = || {
@@ -262,7 +271,7 @@ impl Ledger {
         if record.data.is_empty() {
             return self.siblings(record).any(|other| !record.is_store() || other.is_twin(record));
         }
-        let mut data = std::mem::take(&mut record.data);
+        let mut data = record.data.clone();
         let mut has_equal = false;
         data.retain(|labels, range| {
             if labels.is_empty() {
@@ -279,7 +288,7 @@ impl Ledger {
                 return false;
             }
             let mut covered = Vec::new();
-            for (other, held) in holders.get(labels).into_iter().flatten() {
+            for (other, held) in holders_for(record, labels, holders) {
                 let is_same_source = other.is_sibling(record) && !record.is_store() || other.is_twin(record);
                 if is_same_source && (is_open(*held) || !is_open(*range)) {
                     has_equal = true;
@@ -340,8 +349,8 @@ impl Ledger {
         // With a fast clock, the finished blocks cover `end`, and the head has the samples after them.
         let head = record.blocks_until.map_or(i64::MIN, |until| until.saturating_add(CLOCK_TOLERANCE));
         let has_last_samples = |held: &TimeRange| held.contains(end - CLOCK_TOLERANCE) && held.maxt > head;
-        let is_uploaded = record.late_from.is_none()
-            && holders.get(labels).into_iter().flatten().any(|(_, held)| has_last_samples(held));
+        let is_uploaded =
+            record.late_from.is_none() && holders_for(record, labels, holders).any(|(_, held)| has_last_samples(held));
         let has_expired = oldest > record.newest() && (range.mint <= 0 || record.age(now) > end - range.mint);
         // A replica that uploads its blocks may return with the samples that the bucket lacks, even if a new one has joined.
         // Its blocks have the labels of the group once a compactor has deduplicated them.

@@ -11,7 +11,7 @@ use super::record::{Record, State};
 use super::{Api, Ledger, elapsed};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, Slots};
-use farview_storeapi::{EndpointInfo, Inherited, Role};
+use farview_storeapi::{EndpointInfo, Inherited, Role, RuleSet};
 use std::time::{Duration, SystemTime};
 
 /// Maximum age of [`EndpointInfo::listed_until`] in a working store without `--max-time`, in ms.
@@ -89,6 +89,12 @@ pub(super) fn is_of_thanos(record: &Record) -> bool {
 }
 
 impl Record {
+    /// Reports whether this is a ruler of Thanos, and an endpoint with these `rules` is another ruler. Such a one announces all labels in its
+    /// journal, but has only the results that Farview has written with them.
+    pub(super) fn is_foreign_to(&self, rules: Option<&RuleSet>) -> bool {
+        is_of_thanos(self) && rules.is_some_and(|rules| !self.data.is_empty() && !self.data.contains_key(&rules.labels))
+    }
+
     /// Reports whether these are the samples on a volume of Thanos that cannot be taken over.
     pub(super) fn is_damaged(&self) -> bool {
         self.address.starts_with(Inherited::PREFIX)

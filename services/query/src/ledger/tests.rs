@@ -742,6 +742,16 @@ fn a_ruler_with_the_same_journal_replaces_only_the_rules_that_it_evaluates_too()
 }
 
 #[test]
+fn a_ruler_of_thanos_is_not_replaced_by_another_one_whose_journal_has_its_labels() {
+    let thanos = Member::up("thanos", Arc::new(info("rule", &["west"], START - MINUTE, i64::MAX)));
+    let mut service = Service::new();
+    service.set("rulers", [thanos, ruler("a", "east", &["x"])]).set("rulers", [ruler("a", "east", &["x"])]);
+    assert_eq!(service.named(), ["thanos"]);
+    assert_eq!(service.wait(HOUR).set("rulers", [ruler("b", "east", &["x"])]).named(), ["thanos"]);
+    assert_eq!(service.set("rulers", [ruler("b", "east", &["x"]), ruler("own", "west", &["x"])]).named(), NOTHING);
+}
+
+#[test]
 fn a_rollout_may_change_the_labels_and_the_rules_of_a_ruler() {
     for (set, name) in [("east", "x"), ("west/a", "z"), ("west/b", "x")] {
         let old = ruler("old", "west/a", &["x", "y"]);
