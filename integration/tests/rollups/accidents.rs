@@ -234,6 +234,13 @@ async fn two_deletions_that_cut_through_points_are_applied_once_and_keep_their_r
     site.compact(&[EXPIRE[0], "--delete-delay=0s"]).await;
     let said = delete_series(&site, &[&later[..], &["--dry-run"]].concat()).await;
     assert!(!said.contains("warning"), "{said}");
+    let services = site.serve(&[]).await;
+    for (time, is_cut) in [("2023-11-24T11:00:00Z", true), ("2023-11-24T09:00:00Z", false)] {
+        let params = [("time", time), ("max_source_resolution", "5m")];
+        let answer = services[1].query("sum_over_time(cost[2h])", &params).await.unwrap();
+        assert_eq!(answer.json["infos"].to_string().contains("cut through"), is_cut, "{answer:?}");
+    }
+    drop(services);
     delete_series(&site, &[&format!("--cancel={id}")]).await;
     site.compact(&[EXPIRE[0], "--delete-delay=0s"]).await;
     let said = delete_series(&site, &[&later[..], &["--dry-run"]].concat()).await;

@@ -3,6 +3,7 @@
 use super::{BATCHES_AHEAD, BatchReceiver, Fanout};
 use crate::endpoints::Hidden;
 use crate::request::QueryRun;
+use farview_model::downsampled::whole_windows;
 use farview_model::{ErrorKind, Labels, METRIC_NAME, Matcher, Reservation, TimeSet};
 use farview_series::cut::cut;
 use farview_series::{ChunkSeries, Source};
@@ -10,6 +11,9 @@ use farview_storeapi::{LabelsRequest, Notice, SelectRequest, StoreError};
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use tokio::sync::mpsc;
+
+const CUT_POINTS: &str = "until a deletion is final, this answer lacks the whole downsampled points that its times cut through; \
+     max_source_resolution=0s reads the raw samples if they still exist";
 
 /// Notes that a list has become shorter. Lists have no chunks, and only these tell that they are exempt from a deletion.
 fn note_hidden(run: &QueryRun, before: usize, after: usize) {
@@ -20,6 +24,7 @@ fn note_hidden(run: &QueryRun, before: usize, after: usize) {
 
 /// Removes the deleted samples from the series of one endpoint, and the series that have no others.
 pub(super) fn hide(
+    run: &QueryRun,
     series: &mut Vec<ChunkSeries>,
     deletions: &[&Hidden],
     request: &SelectRequest,
@@ -27,14 +32,20 @@ pub(super) fn hide(
     if request.skip_chunks {
         series.retain(|one| !deletions.iter().any(|deletion| deletion.matches(&one.labels)));
     } else if !deletions.is_empty() {
-        series.iter_mut().try_for_each(|one| cut_series(one, deletions, &request.without_replica_labels))?;
+        series.iter_mut().try_for_each(|one| cut_series(run, one, deletions, request))?;
         series.retain(|one| !one.chunks.is_empty());
     }
     Ok(())
 }
 
 /// Removes the deleted samples of a series. A selector may name a replica label, which only the source of a chunk has.
-fn cut_series(series: &mut ChunkSeries, deletions: &[&Hidden], replica_labels: &[String]) -> Result<(), StoreError> {
+fn cut_series(
+    run: &QueryRun,
+    series: &mut ChunkSeries,
+    deletions: &[&Hidden],
+    request: &SelectRequest,
+) -> Result<(), StoreError> {
+    let replica_labels = &request.without_replica_labels;
     let deleted_times = |source: Option<&Source>| -> TimeSet {
         let labels = source.map_or_else(|| series.labels.clone(), |source| series.labels.with(&source.replica));
         // Samples without replica labels may be those of all replicas together.
@@ -51,6 +62,10 @@ fn cut_series(series: &mut ChunkSeries, deletions: &[&Hidden], replica_labels: &
         known.take_if(|(last, _)| *last != chunk.source);
         let (_, deleted) = known.get_or_insert_with(|| (chunk.source.clone(), deleted_times(chunk.source.as_deref())));
         let resolution = chunk.source.as_ref().map_or_else(|| chunk.resolution(), |source| source.resolution);
+        let hidden = TimeSet::from_iter(deleted.iter().map(|range| whole_windows(range, resolution)));
+        if hidden.without(deleted).overlaps(whole_windows(chunk.range(), resolution).intersect(request.range)) {
+            run.add_info(Notice::info(CUT_POINTS));
+        }
         series.chunks.extend(
             cut(chunk, deleted, resolution).map_err(|error| StoreError::new(ErrorKind::Corrupt, error.to_string()))?,
         );

@@ -136,7 +136,7 @@ impl EndpointTask {
                         series.retain(|series| series.labels > *resume);
                     }
                     tagger.tag(&mut series);
-                    super::deleted::hide(&mut series, &deletions, &self.request)?;
+                    super::deleted::hide(&self.run, &mut series, &deletions, &self.request)?;
                     let held = self.run.budget.reserve(size_bytes(&series))?;
                     if strip_locally {
                         stripped_held.absorb(held);

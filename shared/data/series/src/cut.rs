@@ -47,22 +47,43 @@ fn windows(all: &Aggregated, kept: TimeRange, has_end: bool, resolution: i64) ->
     let sum = plain(&all.sum)?;
     let min = plain(&all.min)?;
     let max = plain(&all.max)?;
+    if range.is_empty() {
+        return Ok(None);
+    }
     let mut totals = Samples::default();
     all.counter.iter().try_for_each(|chunk| chunk.decode_counter(kept, &mut totals))?;
     // A counter begins with the time of its first raw sample. Without it, a reader would take the samples of a finer resolution for late ones.
-    if let Some((time, total)) = totals.timestamps.first().copied().zip(totals.values.first().copied())
-        && time == range.mint
-        && all.start(time).is_some_and(|start| start < kept.mint)
+    // Its value is needed for the growth within the first window.
+    let start = whole_windows(TimeRange::new(range.mint, range.mint), resolution).mint.min(range.mint - 1);
+    let mut before = Samples::default();
+    let removed = TimeRange::new(i64::MIN, kept.mint.saturating_sub(1));
+    all.counter.iter().try_for_each(|chunk| chunk.decode_counter(removed, &mut before))?;
+    if totals.timestamps.first() == Some(&range.mint) && all.start(range.mint).is_some_and(|start| start < kept.mint) {
+        let previous = before.values.last().copied().unwrap_or(f64::NAN);
+        // The last deleted sample may be a wrong one, after which the counter seems to be reset.
+        let spread = first_value(max.as_ref())? - first_value(min.as_ref())?;
+        totals.timestamps.insert(0, start);
+        let total = totals.values[0];
+        totals.values.insert(0, if total == 0.0 { 0.0 } else { previous.max(total - spread) });
+    } else if totals.histogram_timestamps.first() == Some(&range.mint)
+        && let Some(previous) = before.histograms.pop()
     {
-        totals.timestamps.insert(0, whole_windows(TimeRange::new(time, time), resolution).mint.min(time - 1));
-        totals.values.insert(0, if total == 0.0 { 0.0 } else { f64::NAN });
+        totals.histogram_timestamps.insert(0, start);
+        totals.histograms.insert(0, previous);
     }
     // A counter ends with its last raw value, which is unknown here.
     if let Some(last) = totals.timestamps.last().copied().filter(|_| !has_end) {
         totals.push(last, f64::NAN);
     }
     let data = ChunkData::Aggregated(Box::new(Aggregated { count, sum, min, max, counter: encode(&totals)? }));
-    Ok((!range.is_empty()).then_some(AggrChunk { mint: range.mint, maxt: range.maxt, data, source: None }))
+    Ok(Some(AggrChunk { mint: range.mint, maxt: range.maxt, data, source: None }))
+}
+
+/// Returns the value of the first window, or NaN without this aggregate.
+fn first_value(aggregate: Option<&Chunk>) -> Result<f64, ChunkError> {
+    let mut samples = Samples::default();
+    aggregate.iter().try_for_each(|chunk| chunk.decode(TimeRange::ALL, &mut samples))?;
+    Ok(samples.values.first().copied().unwrap_or(f64::NAN))
 }
 
 fn encode(samples: &Samples) -> Result<Option<Chunk>, ChunkError> {
@@ -102,6 +123,27 @@ mod tests {
         let mut both = [raw, without(downsample_raw(&samples, 5 * MINUTE).unwrap(), 5 * MINUTE)].concat();
         both.sort_by_key(|chunk| chunk.mint);
         assert_eq!(read("sum_over_time", &both).values.iter().sum::<f64>(), 50.0);
+    }
+
+    #[test]
+    fn the_first_window_after_a_deletion_keeps_its_growth() {
+        let mut floats = Samples::default();
+        let mut histograms = Samples::default();
+        for minute in 0..20 {
+            let value = 1_000.0 + minute as f64;
+            floats.push(minute * MINUTE + 1, if minute == 9 { 1e9 } else { value });
+            let histogram = FloatHistogram { count: value, zero_count: value, ..FloatHistogram::default() };
+            histograms.push_histogram(minute * MINUTE + 1, Arc::new(histogram));
+        }
+        let deleted = TimeSet::from_iter([TimeRange::new(0, 10 * MINUTE - 1)]);
+        // Histograms have no minimum, so their growth begins with the sample before the window.
+        for (samples, growth) in [(floats, 9.0), (histograms, 10.0)] {
+            let whole = downsample_raw(&samples, 5 * MINUTE).unwrap().into_iter();
+            let left = Vec::from_iter(whole.flat_map(|chunk| cut(chunk, &deleted, 5 * MINUTE).unwrap()));
+            let Samples { mut values, histograms, .. } = read("rate", &left);
+            values.extend(histograms.iter().map(|histogram| histogram.count));
+            assert_eq!(values[values.len() - 1] - values[0], growth);
+        }
     }
 
     #[test]
