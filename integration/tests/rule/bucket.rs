@@ -725,3 +725,26 @@ async fn results_on_a_volume_of_thanos_are_missed_while_a_ruler_opens_its_journa
     let answer = query.until(&logged, &[], "an open journal", |answer| !is_closed(answer)).await.unwrap();
     assert!(!answer.warnings().is_empty(), "{}", answer.json);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_stored_that_counts_the_rebuilt_results_of_a_rule() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let server = empty_bucket(dir).await;
+    server.inject(|_, _| Some(Fault::Refuse(503, None)));
+    let inbox = Inbox::start(None).await.unwrap();
+    let [of_query, of_ruler] = [addresses(), addresses()];
+    let rules = serde_json::json!({"groups": [{"name": "a", "rules": [
+        {"record": "one", "expr": "vector(1)"}, {"record": "seen", "expr": "count_over_time(one[2m])"}, tick()]}]});
+    let mut args = rule_arguments(dir, &rules.to_string(), &inbox);
+    args.extend(s3_arguments(dir, &server, of_query.0));
+    let ruler = start(dir, "rule", of_ruler, &args).await;
+    let query = start(dir, "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
+    next_tick(&inbox).await;
+    next_tick(&inbox).await;
+    server.inject(|_, _| None);
+    let is_stored = |answer: &Answer| answer.is_complete() && !answer.vector().is_empty();
+    query.until(&format!("timestamp(seen) > {}", now() / 1_000 + 2), &[], "new results", is_stored).await.unwrap();
+    let excess = query.until("max_over_time(seen[1h]) - count_over_time(one[1h])", &[], "results", is_stored).await;
+    assert!(excess.as_ref().unwrap().vector()[0].1.parse::<f64>().unwrap() <= 0.0, "{excess:?}");
+}

@@ -308,3 +308,40 @@ async fn the_results_that_thanos_has_not_sent_are_sent_from_its_log() {
     setup.query.until(count, &[], "each result once", is_complete).await.unwrap();
     until("the log counts as read", async || setup.dir.path().join("ruler/farview-recovered-wal").exists()).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ruler_that_replaces_thanos_while_its_destination_is_down_doubles_no_series_and_leaves_no_gap() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (receiver, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let stopped = now() - 10_000;
+    let volume = crate::takeover::volume_with_log(dir, stopped).await;
+    let labels = Labels::from_pairs([("__name__", "level"), ("ruler", "a")]);
+    scrapes::push(&url, &Scrapes::from([(labels, [(stopped, 1.0)].into())]), TimeRange::new(stopped, stopped))
+        .await
+        .unwrap();
+    receiver.until("level", &[], "the result of Thanos", |answer| !answer.vector().is_empty()).await.unwrap();
+    let rules =
+        json!([{"record": "level", "expr": "vector(1)"}, {"alert": "Twice", "expr": "count(level) > 1"}, tick()]);
+    let ruler_with = async |url: &str| {
+        let mut args = rule_arguments(dir, &json!({"groups": [{"name": "a", "rules": rules}]}).to_string(), &inbox);
+        args.extend([
+            format!("--query={}", receiver.url()),
+            format!("--data-dir={}/default-tenant", volume.display()),
+            format!("--remote-write.config={{remote_write: [{{url: '{url}/api/v1/receive'}}]}}"),
+            "--label=ruler=\"a\"".to_owned(),
+        ]);
+        start(dir, "rule", addresses(), &args).await
+    };
+    let mut first = ruler_with(&format!("http://{}", farview_testkit::ports::free().unwrap())).await;
+    next_tick(&inbox).await;
+    next_tick(&inbox).await;
+    assert!(inbox.named("Twice").is_empty());
+    first.kill().await.unwrap();
+
+    let _second = ruler_with(&url).await;
+    let end = now() / 1_000;
+    let each_second = format!("count_over_time(level[{0}s] @ {end}) == {0}", end - stopped / 1_000 - 2);
+    receiver.until(&each_second, &[], "a result for each second", |answer| !answer.vector().is_empty()).await.unwrap();
+}

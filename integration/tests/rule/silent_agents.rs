@@ -93,6 +93,7 @@ async fn the_backlog_of_an_agent_without_a_replica_label_corrects_the_alerts() {
         {alert: Hot, expr: 'last_over_time(hot[40s]) > 0'},
         {alert: Pending, expr: 'hot > 0', for: 1h},
         {alert: Stale, expr: 'hot > 0 and on () vector(time()) > END', for: 35s},
+        {alert: Total, expr: 'sum by (cluster) (last_over_time(up{instance=\"cut-off\"}[20s])) > 0', for: 1h},
         {alert: Unseen, expr: 'failed > 0'},
         {alert: Seen, expr: 'brief > 0'},
         {record: 'instance:failed', expr: 'max by (cluster, instance) (failed or 0 * up)'},
@@ -140,14 +141,17 @@ async fn the_backlog_of_an_agent_without_a_replica_label_corrects_the_alerts() {
     // The present reads the corrected results too.
     let goes_on = format!("timestamp(ALERTS{{alertname='UnseenInRange'}}) > {}", now() / 1_000 - 175);
     all.until(&goes_on, &[], "the alert over a range", |answer| !answer.vector().is_empty()).await.unwrap();
-    let has_restarted = async || {
+    let start_of = async |name: &str| {
         let alerts = all.get("/rule/api/v1/alerts", &[]).await.unwrap().json;
         let pending = alerts["data"]["alerts"].as_array().unwrap().iter();
-        let mut starts = pending.filter(|alert| alert["labels"]["alertname"] == "Pending");
-        let start: jiff::Timestamp = starts.next().unwrap()["activeAt"].as_str().unwrap().parse().unwrap();
-        start.as_millisecond() > end + 3 * 60_000
+        let mut starts = pending.filter(|alert| alert["labels"]["alertname"] == name);
+        let start: jiff::Timestamp = starts.next()?["activeAt"].as_str().unwrap().parse().unwrap();
+        Some(start.as_millisecond())
     };
+    let has_restarted = async || start_of("Pending").await.unwrap() > end + 3 * 60_000;
     farview_testkit::until("the pending alert has begun again", has_restarted).await;
+    let has_continued = async || start_of("Total").await.is_some_and(|start| start < end + 3 * 60_000);
+    farview_testkit::until("the alert that has lacked the agent has its first start", has_continued).await;
     let arrived = all.metric("farview_receive_last_late_backlog_timestamp_seconds", "").await.unwrap();
     assert!(arrived >= (pushed / 1_000) as f64, "{arrived}");
 

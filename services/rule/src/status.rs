@@ -72,6 +72,8 @@ pub(crate) struct Visible {
     pub(crate) is_new: bool,
     /// Whether it has not read its past from the journal yet. That may have gaps, or series with earlier labels.
     pub(crate) awaits_journal: bool,
+    /// The first time that this process has evaluated as the present, in ms.
+    pub(crate) first_time: Option<i64>,
 }
 
 #[derive(Debug, Default)]

@@ -71,7 +71,8 @@ impl LateBacklogs {
         self.state.lock().news.iter().filter(is_due).map(|news| news.times).reduce(TimeRange::union)
     }
 
-    fn is_arriving(&self) -> bool {
+    /// Returns whether a backlog is known that does not count yet.
+    pub(crate) fn is_arriving(&self) -> bool {
         self.state.lock().news.last().is_some_and(|news| news.due > now())
     }
 

@@ -114,12 +114,24 @@ pub(super) async fn with_corrections<T, F: Future<Output = T>>(
         let result = read().await;
         // After a start, only the answer tells of a backlog.
         if !is_due() {
-            return (result, Vec::new());
+            return (result, Vec::from_iter(arriving_backlog(scope, reader)));
         }
     }
     let missing = timeout(scope.time_for_second_query(), Box::pin(correct_inputs(scope, reader, last))).await;
     let unfinished = || vec![MissingInput::of(RESULTS, "recorded series are being computed again for a late backlog")];
-    (read().await, missing.ok().flatten().unwrap_or_else(unfinished))
+    let mut missing = missing.ok().flatten().unwrap_or_else(unfinished);
+    missing.extend(arriving_backlog(scope, reader));
+    (read().await, missing)
+}
+
+/// Describes the past results that a rule reads, while their backlog is arriving. Answers no longer mention the silence then, and the results
+/// are not corrected yet.
+fn arriving_backlog(scope: &Scope, reader: usize) -> Option<MissingInput> {
+    let book = &scope.board.book;
+    let is_awaited = book.rules[reader].reach > 0
+        && scope.shared.client.late_backlogs.is_arriving()
+        && !recorders(book, reader).is_empty();
+    is_awaited.then(|| MissingInput::of(RESULTS, "a late backlog for the recorded series is arriving"))
 }
 
 /// Returns the stored samples of a metric for each evaluation time, unless that query is refused. Returns `None` if no query service answers.

@@ -36,7 +36,7 @@ pub(super) fn just_resolved<'a>(state: &'a RuleState, scope: &Scope, t: i64) -> 
     resolved.filter(move |alert| alert.unanswered.is_none() && alert.resolved_at < Some(t))
 }
 
-fn has_senders(scope: &Scope) -> bool {
+pub(super) fn has_senders(scope: &Scope) -> bool {
     let client = &scope.shared.client;
     client.late_backlogs.are_possible() || !client.silent_agents.senders().is_empty()
 }

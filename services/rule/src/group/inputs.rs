@@ -5,7 +5,7 @@ use crate::book::RuleEntry;
 use crate::client::missing_input::{BUCKET, MissingInput, RESULTS};
 use crate::client::{Answer, Failure, Query};
 use crate::status::kept::as_series;
-use crate::status::{Health, RuleStatus};
+use crate::status::{Health, RuleStatus, Visible};
 use farview_rules::{AffectedResults, Pattern, Sample, Strategy};
 use farview_storeapi::attached;
 use parking_lot::{Mutex, MutexGuard};
@@ -72,10 +72,11 @@ impl Inputs {
     }
 
     async fn attached(&self, scope: &Scope) -> Result<Option<String>, Failure> {
-        if self.samples.is_empty() {
+        let Some(sent) = self.samples.iter().find_map(|sample| scope.shared.output.stored_labels(&sample.labels))
+        else {
             return Ok(None);
-        }
-        let added = scope.shared.history.added_labels(scope.group()).await?;
+        };
+        let added = Box::pin(scope.shared.history.labels_added_to(scope.group(), &sent)).await?;
         let all = as_series(&self.samples, |labels| Some(scope.shared.output.stored_labels(labels)?.with(&added)));
         Ok((!all.is_empty()).then(|| attached::encode(&all)))
     }
@@ -214,6 +215,13 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
         if input.status.visible.awaits_journal && !scope.shared.history.lacks_journal() {
             missing_inputs
                 .push(MissingInput::of(RESULTS, format!("the earlier results of the rule {name} are being read")));
+        }
+        let Visible { awaits_journal, first_time, .. } = input.status.visible;
+        if awaits_journal && reach > 0 && first_time.is_none_or(|first| needed_from < first) {
+            // The rule may be younger than its rebuilt results, or Thanos may have evaluated it at other times.
+            let text =
+                format!("the earlier results of the rule {name} are only rebuilt, because the journal cannot be read");
+            missing_inputs.push(MissingInput::of(BUCKET, text));
         }
         if input.is_behind() {
             let cause = match &input.status.health {

@@ -8,6 +8,7 @@
 //!
 //! The invariant: an incident of these times is sent unless `ALERTS` shows that some process has done so.
 
+use super::early_ends::has_senders;
 use super::rule::RuleRun;
 use super::scope::Scope;
 use crate::book::selector_text;
@@ -16,7 +17,7 @@ use crate::clock::now;
 use crate::status::gaps::Gap;
 use farview_model::rules::AlertState;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
-use farview_rules::{ALERT_STATE, ALERTS, AffectedResults, Notification, Strategy};
+use farview_rules::{ALERT_STATE, ALERTS, AffectedResults, Alert, Notification, Strategy};
 use std::collections::HashSet;
 
 /// The source of such a gap.
@@ -25,6 +26,19 @@ const SOURCE: &str = "late backlog";
 pub(super) const MAX_AGE: i64 = 3 * 3_600_000;
 /// Time after its first evaluation for which a rule waits until its stored alerts can be read, in ms.
 const MAX_WAIT_FOR_ALERTS: i64 = 60_000;
+/// Time in which a silence is noticed, or its backlog is evaluated after its end, in ms.
+const AROUND_SILENCE: i64 = 5 * 60_000;
+/// Maximum number of ended pending alerts that a rule remembers.
+const MAX_ENDED: usize = 10_000;
+
+/// The pending alerts that have ended, perhaps only for lack of a silent agent. The evaluation of its backlog begins with them.
+#[derive(Default)]
+pub(super) struct EndedPending {
+    /// Each with the evaluation time of its end, in ms.
+    alerts: Vec<(i64, Alert)>,
+    /// The last evaluation time at which an agent was silent, in ms.
+    silent_at: i64,
+}
 
 /// The alerts that `ALERTS` shows as firing at some evaluation times.
 #[derive(Default)]
@@ -53,6 +67,29 @@ impl RuleRun {
             || gap.affected.patterns().iter().any(|pattern| &*pattern.source == SOURCE)
     }
 
+    /// Returns the pending alerts, if a sender can be late.
+    pub(super) fn pending_alerts(&self, scope: &Scope) -> Vec<Alert> {
+        let mut pending = self.state.alerts().filter(|alert| alert.state == AlertState::Pending).peekable();
+        if pending.peek().is_some() && has_senders(scope) { pending.cloned().collect() } else { Vec::new() }
+    }
+
+    /// Remembers those of the [`Self::pending_alerts`] that the evaluation for the time `t` has ended.
+    pub(super) fn note_ended_pending(&mut self, scope: &Scope, t: i64, pending: Vec<Alert>) {
+        let EndedPending { alerts, silent_at } = &mut self.ended_pending;
+        if pending.is_empty() && alerts.is_empty() {
+            return;
+        }
+        let active = HashSet::<&Labels>::from_iter(self.state.alerts().map(|alert| &alert.labels));
+        let ended = pending.into_iter().filter(|alert| !active.contains(&alert.labels));
+        alerts.extend(ended.map(|alert| (t, alert)));
+        alerts.truncate(MAX_ENDED);
+        if !scope.shared.client.silent_agents.senders().is_empty() {
+            *silent_at = t;
+        }
+        let oldest = t - if t - *silent_at > AROUND_SILENCE { AROUND_SILENCE } else { MAX_AGE };
+        alerts.retain(|(end, _)| *end >= oldest);
+    }
+
     /// Adds a gap for the late backlogs that have arrived since the last call.
     pub(super) fn add_late_backlogs(&mut self, scope: &Scope) {
         let entry = self.entry(scope);
@@ -67,6 +104,11 @@ impl RuleRun {
             self.backlog_times = earlier.union(TimeRange::new(first, cursor));
             self.add_gap(scope, Gap::new(first, cursor, AffectedResults::total(SOURCE)));
             self.has_late_backlog = true;
+            let replay = self.replays.entry(first).or_insert_with(|| self.state.rewound(first));
+            let ended = self.ended_pending.alerts.iter();
+            for (_, alert) in ended.filter(|(end, alert)| alert.active_at < first && first <= *end) {
+                replay.take_back(alert.clone());
+            }
         }
     }
 

@@ -127,9 +127,7 @@ impl RuleRun {
         let last = if self.entry(scope).has_hysteresis() { cursor } else { self.unwritten.maxt };
         self.add_gap(scope, Gap::new(self.unwritten.mint, last, AffectedResults::total(MISSED)));
         let mut status = self.status.lock();
-        if evaluated.is_some() {
-            status.kept.remove_until(stored);
-        }
+        status.kept.remove_until(stored);
         if stored > cursor {
             self.stored_until = self.stored_until.max(Some(stored - group.query_offset));
             status.cursor = Some(if is_recording { stored } else { cursor });

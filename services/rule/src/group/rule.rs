@@ -3,7 +3,7 @@
 use super::corrections::with_corrections;
 use super::evaluation::evaluate;
 use super::inputs::{self, Inputs, LOOKBACK};
-use super::late_backlogs;
+use super::late_backlogs::{self, EndedPending};
 use super::other_rulers;
 use super::scope::Scope;
 use super::sent::SentAlerts;
@@ -136,6 +136,8 @@ pub(crate) struct RuleRun {
     pub(super) has_late_backlog: bool,
     /// The alerts that may have [ended too early](super::early_ends), by the times of their ends.
     pub(super) recent_ends: BTreeMap<i64, Vec<Alert>>,
+    /// The pending alerts that have ended during a silence.
+    pub(super) ended_pending: EndedPending,
     is_slow: bool,
     /// The time since which each answer may have had a part of a write request, in ms.
     parts_since: Option<i64>,
@@ -182,6 +184,7 @@ impl RuleRun {
             backlog_times: TimeRange::EMPTY,
             has_late_backlog: false,
             recent_ends: BTreeMap::new(),
+            ended_pending: EndedPending::default(),
             is_slow: false,
             parts_since: None,
         }
@@ -441,6 +444,7 @@ impl RuleRun {
         let affected = &self.deferred(scope, t, affected);
         let mut with_labels = affected.clone();
         let active = self.alerts_to_recheck(scope, t);
+        let pending = self.pending_alerts(scope);
         let output = match result {
             Ok(samples) => evaluate(&mut self.state, scope, self.number, t, samples, &mut with_labels)
                 .await
@@ -448,6 +452,7 @@ impl RuleRun {
             Err(error) => Err(error),
         };
         self.note_ends(t, active);
+        self.note_ended_pending(scope, t, pending);
         if with_labels != *affected {
             self.affected_by_query = self.affected_by_query.union(&with_labels);
             self.delivered_until = None;
@@ -570,6 +575,7 @@ impl RuleRun {
                 is_unseen,
                 is_new: self.is_new,
                 awaits_journal: self.awaits_journal(),
+                first_time: self.first_time,
             };
         }
     }

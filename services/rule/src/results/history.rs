@@ -133,7 +133,7 @@ pub(crate) struct History {
     pub(crate) stores_progress: bool,
     /// The result of [`Self::added_labels`].
     pub(crate) added: OnceLock<Labels>,
-    /// Its result in the previous process.
+    /// Its result in the previous process, or what the results of Thanos show.
     pub(crate) saved_added: OnceLock<Labels>,
     /// Whether a query service has reached the journal of this process.
     pub(crate) is_reached: AtomicBool,
@@ -308,6 +308,11 @@ impl History {
             );
             let none = Marks { journal: None, range: TimeRange::EMPTY, own: Vec::new(), moved: Vec::new() };
             past = Past { marks: past.marks, ..Box::pin(self.read_after(book, group, none, until)).await? };
+        }
+        if past.evaluated.is_none() && past.of_other_groups.is_none() {
+            // A process before this one may have evaluated these times too, and stopped before its destination took any result.
+            let last = self.unsent_log.lock().last.map(|last| last + group.query_offset + group.schedule.interval / 2);
+            past.of_other_groups = last.filter(|last| (until.saturating_sub(self.max_age)..until).contains(last));
         }
         Ok(past)
     }

@@ -54,12 +54,15 @@ pub(crate) struct UnsentLog {
     pub(crate) waiting: BTreeMap<String, TimeRange>,
     /// The last sample of each series of `ALERTS_FOR_STATE`.
     pub(crate) alerts: HashMap<Labels, Sample>,
+    /// The time of the last result, in ms.
+    pub(crate) last: Option<i64>,
 }
 
 impl UnsentLog {
     fn add(&mut self, sample: &Sample) {
         let times = self.waiting.entry(sample.labels.metric_name().to_owned()).or_insert(TimeRange::EMPTY);
         *times = times.union(TimeRange::new(sample.t, sample.t));
+        self.last = self.last.max(Some(sample.t));
     }
 }
 

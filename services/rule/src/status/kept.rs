@@ -65,7 +65,7 @@ impl Kept {
         }
     }
 
-    /// Removes the results up to a time, because another process has stored its own.
+    /// Removes the results up to a time, because another process has stored its own, or the rule did not exist.
     pub(crate) fn remove_until(&mut self, last: i64) {
         self.evaluations.retain(|one| one.is_provisional || one.t > last);
         self.samples = self.evaluations.iter().map(|one| one.samples.len()).sum();

@@ -24,7 +24,7 @@ impl History {
         let text = selector_text(&own);
         let query = Query { lookback: self.outage_tolerance, ..Query::instant("probe", &text, crate::clock::now()) };
         let Some(stored) = self.client.query(query).await?.samples.pop() else {
-            return Ok(self.saved_added.get_or_init(|| self.read_added()).clone());
+            return Ok(self.saved_added.get().cloned().unwrap_or_else(|| self.read_added()));
         };
         let sent = progress_labels(&group.id, "").with(&self.external);
         let added = stored.labels.without(|name| sent.get(name).is_some());
@@ -34,9 +34,25 @@ impl History {
         Ok(added)
     }
 
+    /// Like [`Self::added_labels`], for a result that is `sent` with these labels. After Thanos, which writes no progress, only its stored
+    /// series shows them.
+    pub(crate) async fn labels_added_to(&self, group: &GroupEntry, sent: &Labels) -> Result<Labels, Failure> {
+        let added = self.added_labels(group).await?;
+        if self.recent.is_some() || self.added.get().or(self.saved_added.get()).is_some() {
+            return Ok(added);
+        }
+        let kept = sent.iter().filter(|(name, _)| !self.is_ignored(name));
+        let text = selector_text(&Vec::from_iter(kept.map(|(name, value)| Matcher::equal(name, value))));
+        let query = Query { lookback: self.outage_tolerance, ..Query::instant("probe", &text, crate::clock::now()) };
+        let stored = self.client.query(query).await?.samples.into_iter();
+        let found = stored.map(|one| one.labels.without(|name| sent.get(name).is_some())).min_by_key(Labels::len);
+        Ok(found.map_or(added, |found| self.saved_added.get_or_init(|| found).clone()))
+    }
+
     fn read_added(&self) -> Labels {
         let saved = std::fs::read(self.folder.join(FILE)).unwrap_or_default();
-        Labels::from_pairs(serde_json::from_slice::<BTreeMap<String, String>>(&saved).unwrap_or_default())
+        let saved = serde_json::from_slice::<BTreeMap<String, String>>(&saved).map(Labels::from_pairs);
+        saved.map(|saved| self.saved_added.get_or_init(|| saved).clone()).unwrap_or_default()
     }
 
     fn save_added(&self, added: &Labels) {
