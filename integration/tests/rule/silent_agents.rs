@@ -1,10 +1,11 @@
 //! Tests which alerts end while one agent of a sender is silent.
 
-use super::bucket::{push, scrapes};
+use super::bucket::{empty_bucket, push, s3_arguments, scrapes};
 use super::{addresses, arrival, now, rule_arguments, start};
-use farview_integration::alerts::{Inbox, Received};
+use farview_integration::alerts::{Inbox, Received, start_alertmanager};
 use farview_integration::process::{Answer, http};
 use farview_model::{Labels, STALE_NAN_BITS, Series};
+use farview_testkit::s3::Fault;
 use std::collections::BTreeSet;
 
 /// With the offset, the ruler evaluates times whose samples have all been pushed already.
@@ -251,4 +252,37 @@ async fn an_alert_keeps_its_start_through_a_silence_that_is_too_short_to_be_noti
     farview_testkit::until("the samples are overdue", async || starts().await.is_empty()).await;
     push(&url, &[series("a", "hot", "a", ones(began + 20_000, began + 5 * 60_000))]).await;
     farview_testkit::until("the alerts have their first start", async || starts().await == first).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_of_a_silent_agent_survives_a_restart_without_disk_and_bucket() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let alertmanager = start_alertmanager(dir).await.unwrap();
+    let inbox = Inbox::start(Some(alertmanager.http)).await.unwrap();
+    let flags = ["--no-farview.compaction", "--query.replica-label=prometheus_replica"];
+    let of_receiver = tempfile::tempdir().unwrap();
+    let (all, url) = crate::receive::start_all(of_receiver.path(), &flags).await;
+    let end = now() - 90_000;
+    let ones = |last: i64| scrapes(end - 20 * 60_000, last).into_iter().map(|time| (time, 1.0));
+    let pushed = [series("a", "up", "healthy", ones(now() + 5 * 60_000)), series("b", "up", "cut-off", ones(end))];
+    push(&url, &pushed).await;
+    let bucket = empty_bucket(dir).await;
+    // The alert begins shortly before the samples leave its range.
+    let expr = format!("last_over_time(up{{instance=\"cut-off\"}}[{}ms])", now() - end + 25_000);
+    let mut args =
+        rule_arguments(dir, &format!("groups: [{{name: a, rules: [{{alert: Up, expr: '{expr}'}}]}}]"), &inbox);
+    args.retain(|flag| !flag.starts_with("--resend-delay"));
+    args.extend(s3_arguments(dir, &bucket, all.http));
+    args.push("--resend-delay=10s".to_owned());
+    let mut ruler = start(dir, "rule", addresses(), &args).await;
+    arrival(&inbox, "Up", 0, Received::is_firing).await;
+    let is_annotated = |alert: &Received| alert.annotations.get("missing_data").is_some();
+    arrival(&inbox, "Up", 0, is_annotated).await;
+    bucket.inject(|_, _| Some(Fault::Refuse(503, None)));
+    ruler.kill().await.unwrap();
+    std::fs::remove_dir_all(dir.join("data")).unwrap();
+    ruler.restart().unwrap();
+    ruler.ready().await.unwrap();
+    arrival(&inbox, "Up", now(), Received::is_firing).await;
 }

@@ -71,7 +71,17 @@ impl Watched {
             AffectedResults::from_iter(affected(entry, &cause.missing_inputs).patterns().iter().map(as_sent))
                 .affects(labels)
         };
+        let is_of_silent_agent = |(sender, _): &(Pattern, i64)| {
+            // A recorded series may lack further labels of the sender.
+            let kept = Pattern {
+                labels: sender.labels.only(|name| entry.kept.keeps(name)),
+                is_exact: false,
+                ..sender.clone()
+            };
+            as_sent(&kept).matches(labels)
+        };
         entry.has_feedback()
+            || shared.client.silent_agents.senders().iter().any(is_of_silent_agent)
             || now() - self.pending_at.get(labels).unwrap_or(&self.since) < keep_firing_for(entry)
             || matches!(health, Health::Incomplete(cause) if !cause.is_evaluated || lacks_data(cause))
     }
