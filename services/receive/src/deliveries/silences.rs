@@ -19,6 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The end of a silence advances in steps of this time, because each change is stored. In ms.
 const STEP: i64 = 30_000;
+/// The step in the first two minutes, in ms. A short silence would otherwise end before it is watched.
+const FIRST_STEP: i64 = 1_000;
 /// Maximum number of targets of a job whose metrics are compared. They all have the same relabelling.
 const MAX_COMPARED: usize = 8;
 
@@ -38,7 +40,8 @@ pub(super) type Compared = [Option<u64>; 2];
 impl Silence {
     /// Describes the silence of a replica after its last scrape, unless it is very short. `newest` is the last scrape of the others.
     pub(super) fn new(replica: &Labels, last: i64, newest: i64) -> Option<Self> {
-        let until = (newest - QUEUE_SPREAD) / STEP * STEP;
+        let step = if newest - last < 2 * MIN_PAUSE { FIRST_STEP } else { STEP };
+        let until = (newest - QUEUE_SPREAD) / step * step;
         (last < until).then(|| Self { replica: replica.to_map(), from: last + 1, until })
     }
 
@@ -150,5 +153,19 @@ impl Silence {
             near(*time, margin).is_empty() || have_failed && is_up.unwrap_or(!was_down)
         };
         scrapes.into_iter().find(is_unanswered).map(|(time, _)| time)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silence_is_watched_from_its_first_missed_scrape_as_soon_as_it_is_noticed() {
+        for last in (0..STEP).step_by(1_000) {
+            let missed = last + 10_000;
+            let silence = Silence::new(&Labels::empty(), last, missed + QUEUE_SPREAD + 1).unwrap();
+            assert!((silence.from..=silence.until).contains(&missed), "{silence:?}");
+        }
     }
 }
