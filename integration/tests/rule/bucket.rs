@@ -748,3 +748,30 @@ async fn nothing_is_stored_that_counts_the_rebuilt_results_of_a_rule() {
     let excess = query.until("max_over_time(seen[1h]) - count_over_time(one[1h])", &[], "results", is_stored).await;
     assert!(excess.as_ref().unwrap().vector()[0].1.parse::<f64>().unwrap() <= 0.0, "{excess:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_alert_that_still_fires_does_not_expire_with_its_hold_after_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = silent_cluster(dir).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = serde_json::json!([{"alert": "Lasting", "expr": "last_over_time(flag[1h])"}, tick()]);
+    let mut args =
+        rule_arguments(dir, &serde_json::json!({"groups": [{"name": "a", "rules": rules}]}).to_string(), &inbox);
+    args.retain(|flag| !flag.starts_with("--resend-delay"));
+    args.extend([format!("--query={}", all.url()), format!("--data-dir={}/ruler", dir.display())]);
+    let mut ruler = start(dir, "rule", addresses(), &args).await;
+    next_tick(&inbox).await;
+    let incident = now();
+    arrival(&inbox, "Tick", incident, |alert| alert.starts_at > incident + 14_000).await;
+    push_zeros(&url, &[("flag", "west")], vec![incident]).await;
+    let backlog = Vec::from_iter((-10..10).map(|minutes| incident + minutes * 60_000));
+    push_zeros(&url, &[("search_health", "logs"), ("up", "west")], backlog).await;
+    arrival(&inbox, "Lasting", incident, Received::is_firing).await;
+    next_tick(&inbox).await;
+    ruler.kill().await.unwrap();
+    ruler.restart().unwrap();
+    next_tick(&inbox).await;
+    let received = inbox.named("Lasting");
+    assert!(received.iter().all(|alert| alert.ends_at > alert.arrived + 60_000), "{received:#?}");
+}

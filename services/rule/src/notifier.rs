@@ -216,9 +216,11 @@ impl Notifier {
         held
     }
 
-    /// Sends an alert of another process until the end of its hold.
-    pub(crate) fn repeat(&self, id: AlertId, alert: &PostedAlert) {
+    /// Sends an alert of another process until the end of its hold, and at least for two periods in ms. It may still be firing, and must not
+    /// expire before its rule or a replica sends it again.
+    pub(crate) fn repeat(&self, id: AlertId, alert: &PostedAlert, period: i64) {
         if let Some(until) = self.held_until(id).filter(|_| !self.0.sets.is_empty()) {
+            let until = until.max(now().saturating_add(period.saturating_mul(2)));
             self.enqueue(vec![Message::new(alert, true, until, true, now())]);
         }
     }

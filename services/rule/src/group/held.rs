@@ -54,7 +54,7 @@ impl RuleRun {
             let until = if left <= group.schedule.interval.max(MARGIN) { hold.until } else { now() + left };
             notifier.hold(hold.id, until);
             self.held.entry(hold.id).or_insert_with(|| hold.alert.clone());
-            hold.alert.iter().for_each(|alert| notifier.repeat(hold.id, alert));
+            hold.alert.iter().for_each(|alert| notifier.repeat(hold.id, alert, scope.resend_period()));
         }
     }
 }
