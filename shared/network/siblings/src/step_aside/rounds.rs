@@ -104,12 +104,17 @@ impl Rounds {
         let _ = is_listening.wait_for(|is_listening| *is_listening).await;
         let mut serving = self.member.0.readiness.subscribe_serving();
         let mut is_new = true;
+        let mut has_waited = false;
         loop {
             let next = Instant::now() + INTERVAL;
             let has_started = *serving.borrow_and_update();
+            let knows_siblings = self.peers.borrow().is_tried();
             self.round(is_new && has_started).await;
+            // A refused connection can fail before the first probe of a sibling has ended. The wait is limited, because DNS may never answer.
+            let waits = has_started && !knows_siblings && !has_waited && !self.member.0.faults.lock().is_empty();
+            has_waited |= waits;
             // A new member that is cut off must never be ready, or a rollout would replace the members that work.
-            if is_new && has_started && !self.decision.is_worse() && self.aside_since.is_none() {
+            if is_new && has_started && !waits && !self.decision.is_worse() && self.aside_since.is_none() {
                 is_new = false;
                 self.http.open();
             }
