@@ -6,7 +6,6 @@ mod tenancy;
 use crate::endpoints::timeline::Timeline;
 use crate::endpoints::{Api, Endpoint, EndpointCriteria};
 use crate::ledger::Missing;
-use crate::select::attached::AttachedSeries;
 use farview_model::rollup::is_about_expiry;
 use farview_model::time::unix_millis;
 use farview_model::{Budget, ErrorKind, Labels, Matcher, Reservation, TimeRange};
@@ -22,6 +21,14 @@ use std::time::Duration;
 pub(crate) use tenancy::{Tenancy, Tenant};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+
+/// A series that a ruler has sent along with its query.
+#[derive(Debug, Clone)]
+pub(crate) struct AttachedSeries {
+    pub(crate) series: farview_model::Series,
+    /// Whether its samples replace those that any replica has for the same times.
+    pub(crate) is_correction: bool,
+}
 
 /// State that all parts of a request share, from the HTTP handler down to the streams of the endpoints.
 pub(crate) struct QueryRun {

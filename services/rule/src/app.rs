@@ -1,6 +1,7 @@
 //! Builds the ruler from its parts.
 
 pub(crate) mod connect;
+mod unsent;
 
 use crate::api::facts::Facts;
 use crate::api::info::RulerInfo;
@@ -18,7 +19,6 @@ use crate::results::flush::Flusher;
 use crate::results::history::{EarlierLabels, History, progress_labels};
 use crate::results::output::{Destination, Output, RemoteWrite, RemoteWriteFile};
 use crate::results::recent::Recent;
-use crate::results::unsent;
 use crate::results::volume::Volume;
 use crate::servers::{Finder, ServersConfig};
 use anyhow::Context;
@@ -50,7 +50,7 @@ use tower_http::cors::CorsLayer;
 const FOLDER_ROUND: Duration = Duration::from_millis(200);
 /// Maximum number of groups that fill gaps at a time.
 const FILLERS: usize = 4;
-/// Maximum time for which the groups wait for the [unsent](crate::results::unsent) results of Thanos. A destination may refuse these after newer ones.
+/// Maximum time for which the groups wait for the [`unsent`] results of Thanos. A destination may refuse these after newer ones.
 const MAX_WAIT_FOR_LOG: Duration = Duration::from_secs(10);
 
 /// A ruler whose listeners are bound but that does not evaluate or serve yet.

@@ -1,8 +1,7 @@
 //! Request parameters, from the URL, from a form in the body, or from both.
 
 use super::{Settings, error::ApiError};
-use crate::request::{QueryRun, Tenant};
-use crate::select::attached::AttachedSeries;
+use crate::request::{AttachedSeries, QueryRun, Tenant};
 use axum::extract::{ConnectInfo, FromRequest, Request};
 use axum::http::{HeaderMap, header};
 use farview_bootstrap::{Grant, WholeQuery};

@@ -1,18 +1,12 @@
 //! Adds the series that a ruler has sent along with its query to those of the endpoints.
 
 use super::sources::{JOURNAL, join_copies};
+use crate::request::AttachedSeries;
 use farview_model::{ErrorKind, Samples, Series, TimeRange};
 use farview_series::{AggrChunk, ChunkSeries, Source};
 use farview_storeapi::{SelectRequest, StoreError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-#[derive(Debug, Clone)]
-pub(crate) struct AttachedSeries {
-    pub(crate) series: Series,
-    /// Whether its samples replace those that any replica has for the same times.
-    pub(crate) is_correction: bool,
-}
 
 /// The attached chunks of one series.
 #[derive(Default)]

@@ -9,7 +9,6 @@
 //!
 //! The invariant: each result of a time up to the cursor is either stored or in a gap. It leaves the gap with complete data, or when it is too old.
 
-use super::corrections::with_corrections;
 use super::evaluation::evaluate;
 use super::inputs;
 use super::rule::RuleRun;
@@ -62,7 +61,7 @@ impl RuleRun {
     pub(super) async fn answers(&self, scope: &Scope, times: &[i64]) -> Option<Vec<Result<Answer, String>>> {
         let Some(last) = times.last() else { return Some(Vec::new()) };
         let read = || Box::pin(self.uncorrected_answers(scope, times));
-        let (mut answers, uncorrected) = with_corrections(scope, self.number, *last, read).await;
+        let (mut answers, uncorrected) = self.with_corrections(scope, *last, read).await;
         answers.iter_mut().flatten().flatten().for_each(|answer| answer.missing.extend(uncorrected.iter().cloned()));
         answers
     }

@@ -10,9 +10,8 @@
 
 use super::catch_up::MAX_STEPS;
 use super::inputs;
-use super::late_backlogs::MAX_AGE;
 use super::rebuild::through_producers;
-use super::rule::RuleRun;
+use super::rule::{MAX_BACKLOG_AGE, RuleRun};
 use super::scope::Scope;
 use crate::book::{Book, may_write, selector_text};
 use crate::client::missing_input::{MissingInput, RESULTS};
@@ -63,7 +62,7 @@ fn unchecked_times(scope: &Scope, number: usize, last: i64) -> Vec<i64> {
     if let Some(late) = scope.shared.client.late_backlogs.times(due) {
         corrections.add_unchecked(TimeRange::new(late.mint + group.query_offset + 1, late.maxt + CORRECTED_WITHIN));
     }
-    let oldest = now() - MAX_AGE - entry.needed_past;
+    let oldest = now() - MAX_BACKLOG_AGE - entry.needed_past;
     corrections.unchecked.take_if(|times| times.maxt < oldest);
     let wanted = corrections.unchecked.map(|times| times.intersect(TimeRange::new(oldest, last)));
     wanted.into_iter().flat_map(|times| group.schedule.times(times.mint, times.maxt)).collect()
@@ -96,32 +95,6 @@ async fn correct_inputs(scope: &Scope, reader: usize, last: i64) -> Option<Vec<M
         missing_inputs.extend(run.correct(&scope.of_group(entry.group), &times).await?);
     }
     Some(through_producers(scope, reader, &missing_inputs))
-}
-
-/// Calls `read` for the rule `reader` after the results that it reads up to the time `last` have been corrected. Also returns the data that
-/// this has lacked.
-pub(super) async fn with_corrections<T, F: Future<Output = T>>(
-    scope: &Scope,
-    reader: usize,
-    last: i64,
-    read: impl Fn() -> F,
-) -> (T, Vec<MissingInput>) {
-    let is_due = || {
-        let mut all = recorders(&scope.board.book, reader).into_iter();
-        all.any(|number| !unchecked_times(scope, number, last).is_empty())
-    };
-    if !is_due() {
-        let result = read().await;
-        // After a start, only the answer tells of a backlog.
-        if !is_due() {
-            return (result, Vec::from_iter(arriving_backlog(scope, reader)));
-        }
-    }
-    let missing = timeout(scope.time_for_second_query(), Box::pin(correct_inputs(scope, reader, last))).await;
-    let unfinished = || vec![MissingInput::of(RESULTS, "recorded series are being computed again for a late backlog")];
-    let mut missing = missing.ok().flatten().unwrap_or_else(unfinished);
-    missing.extend(arriving_backlog(scope, reader));
-    (read().await, missing)
 }
 
 /// Describes the past results that a rule reads, while their backlog is arriving. Answers no longer mention the silence then, and the results
@@ -201,6 +174,34 @@ impl Comparison {
 }
 
 impl RuleRun {
+    /// Calls `read` after the results that the rule reads up to the time `last` have been corrected. Also returns the data that
+    /// this has lacked.
+    pub(super) async fn with_corrections<T, F: Future<Output = T>>(
+        &self,
+        scope: &Scope,
+        last: i64,
+        read: impl Fn() -> F,
+    ) -> (T, Vec<MissingInput>) {
+        let reader = self.number;
+        let is_due = || {
+            let mut all = recorders(&scope.board.book, reader).into_iter();
+            all.any(|number| !unchecked_times(scope, number, last).is_empty())
+        };
+        if !is_due() {
+            let result = read().await;
+            // After a start, only the answer tells of a backlog.
+            if !is_due() {
+                return (result, Vec::from_iter(arriving_backlog(scope, reader)));
+            }
+        }
+        let missing = timeout(scope.time_for_second_query(), Box::pin(correct_inputs(scope, reader, last))).await;
+        let unfinished =
+            || vec![MissingInput::of(RESULTS, "recorded series are being computed again for a late backlog")];
+        let mut missing = missing.ok().flatten().unwrap_or_else(unfinished);
+        missing.extend(arriving_backlog(scope, reader));
+        (read().await, missing)
+    }
+
     /// Corrects the results of a recording rule for these times. Returns the same as [`correct_inputs`].
     async fn correct(&mut self, scope: &Scope, mut times: &[i64]) -> Option<Vec<MissingInput>> {
         if let Some((missing_inputs, _)) =

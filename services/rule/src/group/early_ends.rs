@@ -15,7 +15,7 @@ use super::corrections::recheck_inputs;
 use super::evaluation::evaluate;
 use super::rule::RuleRun;
 use super::scope::Scope;
-use super::unanswered::Rules;
+use super::unanswered::{NOTICED_WITHIN, Rules, just_resolved};
 use crate::client::missing_input::MissingInput;
 use crate::clock::now;
 use crate::notifier::late::USUAL_LATENESS;
@@ -26,15 +26,6 @@ use farview_storeapi::SenderInfo;
 use std::collections::HashSet;
 use std::sync::Arc;
 use tokio::time::timeout;
-
-/// Maximum time from an overdue scrape until answers mention the silence of its agent, in ms.
-pub(super) const NOTICED_WITHIN: i64 = 45_000;
-
-/// Returns the alerts that may have ended before a silence was known. `t` is the time of the evaluation, in ms.
-pub(super) fn just_resolved<'a>(state: &'a RuleState, scope: &Scope, t: i64) -> impl Iterator<Item = &'a Alert> {
-    let resolved = state.resolved_since(t - scope.group().schedule.interval - NOTICED_WITHIN);
-    resolved.filter(move |alert| alert.unanswered.is_none() && alert.resolved_at < Some(t))
-}
 
 pub(super) fn has_senders(scope: &Scope) -> bool {
     let client = &scope.shared.client;

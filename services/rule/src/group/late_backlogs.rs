@@ -9,7 +9,7 @@
 //! The invariant: an incident of these times is sent unless `ALERTS` shows that some process has done so.
 
 use super::early_ends::has_senders;
-use super::rule::RuleRun;
+use super::rule::{EndedPending, MAX_BACKLOG_AGE, RuleRun};
 use super::scope::Scope;
 use crate::book::selector_text;
 use crate::client::Query;
@@ -22,23 +22,12 @@ use std::collections::HashSet;
 
 /// The source of such a gap.
 const SOURCE: &str = "late backlog";
-/// Maximum age of the times that are evaluated again, in ms. Receivers know of a silent agent for no longer.
-pub(super) const MAX_AGE: i64 = 3 * 3_600_000;
 /// Time after its first evaluation for which a rule waits until its stored alerts can be read, in ms.
 const MAX_WAIT_FOR_ALERTS: i64 = 60_000;
 /// Time in which a silence is noticed, or its backlog is evaluated after its end, in ms.
 const AROUND_SILENCE: i64 = 5 * 60_000;
 /// Maximum number of ended pending alerts that a rule remembers.
 const MAX_ENDED: usize = 10_000;
-
-/// The pending alerts that have ended, perhaps only for lack of a silent agent. The evaluation of its backlog begins with them.
-#[derive(Default)]
-pub(super) struct EndedPending {
-    /// Each with the evaluation time of its end, in ms.
-    alerts: Vec<(i64, Alert)>,
-    /// The last evaluation time at which an agent was silent, in ms.
-    silent_at: i64,
-}
 
 /// The alerts that `ALERTS` shows as firing at some evaluation times.
 #[derive(Default)]
@@ -86,7 +75,7 @@ impl RuleRun {
         if !scope.shared.client.silent_agents.senders().is_empty() {
             *silent_at = t;
         }
-        let oldest = t - if t - *silent_at > AROUND_SILENCE { AROUND_SILENCE } else { MAX_AGE };
+        let oldest = t - if t - *silent_at > AROUND_SILENCE { AROUND_SILENCE } else { MAX_BACKLOG_AGE };
         alerts.retain(|(end, _)| *end >= oldest);
     }
 
@@ -99,7 +88,7 @@ impl RuleRun {
         let arrival = TimeRange::new(self.backlogs_until + 1, now());
         self.backlogs_until = arrival.maxt;
         if let Some(times) = scope.shared.client.late_backlogs.times(arrival) {
-            let first = group.schedule.next((times.mint + group.query_offset).max(cursor - MAX_AGE));
+            let first = group.schedule.next((times.mint + group.query_offset).max(cursor - MAX_BACKLOG_AGE));
             let earlier = if self.gaps.is_empty() { TimeRange::EMPTY } else { self.backlog_times };
             self.backlog_times = earlier.union(TimeRange::new(first, cursor));
             self.add_gap(scope, Gap::new(first, cursor, AffectedResults::total(SOURCE)));

@@ -1,9 +1,7 @@
 //! One rule of a running group, and its evaluation for the current time.
 
-use super::corrections::with_corrections;
 use super::evaluation::evaluate;
 use super::inputs::{self, Inputs, LOOKBACK};
-use super::late_backlogs::{self, EndedPending};
 use super::other_rulers;
 use super::scope::Scope;
 use super::sent::SentAlerts;
@@ -49,6 +47,18 @@ pub(super) enum Step {
     Later,
     /// The past comes first. These sources have returned.
     CatchUp(Vec<Arc<str>>),
+}
+
+/// Maximum age of the times that are evaluated again for a late backlog, in ms. Receivers know of a silent agent for no longer.
+pub(super) const MAX_BACKLOG_AGE: i64 = 3 * 3_600_000;
+
+/// The pending alerts that have ended, perhaps only for lack of a silent agent. The evaluation of its backlog begins with them.
+#[derive(Default)]
+pub(super) struct EndedPending {
+    /// Each with the evaluation time of its end, in ms.
+    pub(super) alerts: Vec<(i64, Alert)>,
+    /// The last evaluation time at which an agent was silent, in ms.
+    pub(super) silent_at: i64,
 }
 
 /// The evaluation times that a [rebuild](super::rebuild) has left, in ms, and the state after those before.
@@ -309,7 +319,7 @@ impl RuleRun {
             let inputs = inputs::of_present(scope, this.number, t);
             (this.query(scope, t, &inputs).await, inputs)
         };
-        let ((answer, mut inputs), uncorrected) = with_corrections(scope, self.number, t, read).await;
+        let ((answer, mut inputs), uncorrected) = self.with_corrections(scope, t, read).await;
         let mut missing_inputs = [std::mem::take(&mut inputs.missing_inputs), uncorrected].concat();
         let (mut result, missing, has_warnings) = match answer {
             Err(Failure::Unavailable(text)) => {
@@ -533,7 +543,7 @@ impl RuleRun {
             status.kept = Default::default();
         }
         status.kept.trim(oldest, is_behind, if entry.is_read { 1 } else { scope.board.book.rules.len() });
-        status.corrections.forget_before(t - entry.needed_past - late_backlogs::MAX_AGE - LOOKBACK);
+        status.corrections.forget_before(t - entry.needed_past - MAX_BACKLOG_AGE - LOOKBACK);
         drop(status);
         if !self.awaits_journal() || t > self.last_uncertain(scope) {
             self.queue(scope, t, samples, is_past);

@@ -13,7 +13,6 @@
 //! The invariant: beside a silent agent, an alert ends only if each series that it has read has a newer sample, or was ended by a running
 //! agent for another reason than a failed scrape.
 
-use super::early_ends::{NOTICED_WITHIN, just_resolved};
 use super::inputs::LOOKBACK;
 use super::scope::Scope;
 use crate::book::{RuleEntry, reachable, selector_text};
@@ -25,6 +24,8 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use tokio::time::timeout;
 
+/// Maximum time from an overdue scrape until answers mention the silence of its agent, in ms.
+pub(super) const NOTICED_WITHIN: i64 = 45_000;
 /// Age from which a sample may be the last one of a silent agent, in ms. With a longer scrape interval, an alert ends with the next scrape.
 const OVERDUE_AFTER: i64 = 30_000;
 /// Maximum time from the announced beginning of a silence to the last scrape of its agent, in ms.
@@ -32,6 +33,12 @@ const LAST_SCRAPE_WITHIN: i64 = 3 * 60_000;
 /// Maximum time for which an alert is kept after its series have resumed, in ms. Rates need two samples, and recorded series an evaluation.
 const MAX_GRACE: i64 = 2 * 60_000;
 const TARGET_LABELS: [&str; 2] = ["job", "instance"];
+
+/// Returns the alerts that may have ended before a silence was known. `t` is the time of the evaluation, in ms.
+pub(super) fn just_resolved<'a>(state: &'a RuleState, scope: &Scope, t: i64) -> impl Iterator<Item = &'a Alert> {
+    let resolved = state.resolved_since(t - scope.group().schedule.interval - NOTICED_WITHIN);
+    resolved.filter(move |alert| alert.unanswered.is_none() && alert.resolved_at < Some(t))
+}
 
 /// Returns whether [`keep`] has to check the evaluation of a rule for the time `t`.
 pub(super) fn may_apply(state: &RuleState, scope: &Scope, t: i64) -> bool {
