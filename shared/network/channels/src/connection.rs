@@ -186,7 +186,16 @@ impl Connection {
         request.headers_mut().entry(http::header::USER_AGENT).or_insert(agent);
         let mut sender = self.sender.clone();
         let _call = self.open_call();
-        match sender.try_send_request(request).await {
+        // A call that is queued at the moment at which the connection ends may get no error from hyper.
+        let result = tokio::select! {
+            biased;
+            result = sender.try_send_request(request) => result,
+            problem = self.watchdog.abandoned() => {
+                let error = TransportError { whom: self.address.to_string(), problem, unsent: false };
+                return Err(CallError::Failed(error.into_status()));
+            }
+        };
+        match result {
             Ok(response) => Ok(response),
             Err(mut error) => {
                 let is_returned = error.take_message().is_some();

@@ -77,6 +77,13 @@ impl Watchdog {
         self.frozen.is_cancelled().then(|| describe(self.limit))
     }
 
+    /// Returns the reason when the calls of a frozen connection have had time to fail.
+    pub(crate) async fn abandoned(&self) -> String {
+        self.frozen.cancelled().await;
+        tokio::time::sleep(self.limit).await;
+        describe(self.limit)
+    }
+
     /// Runs until the connection is dropped or frozen. `calls` is the number of open calls. `check` sends a health check.
     pub(crate) async fn run<F: Future>(self, mut calls: watch::Receiver<usize>, check: impl Fn() -> F) {
         while !self.limit.is_zero() && calls.wait_for(|open| *open > 0).await.is_ok() {
