@@ -1,4 +1,4 @@
-//! What the ruler knows of the write-ahead log that a ruler of Thanos with remote write has left.
+//! Results and alerts from the write-ahead log of a stateless Thanos ruler.
 
 use farview_model::{Labels, TimeRange};
 use farview_rules::Sample;
