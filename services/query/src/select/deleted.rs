@@ -4,7 +4,7 @@ use super::{BATCHES_AHEAD, BatchReceiver, Fanout};
 use crate::endpoints::Hidden;
 use crate::request::QueryRun;
 use farview_model::downsampled::whole_windows;
-use farview_model::{ErrorKind, Labels, METRIC_NAME, Matcher, Reservation, TimeSet};
+use farview_model::{Aggregate, ErrorKind, Labels, METRIC_NAME, Matcher, Reservation, TimeSet};
 use farview_series::cut::cut;
 use farview_series::{ChunkSeries, Source};
 use farview_storeapi::{LabelsRequest, Notice, SelectRequest, StoreError};
@@ -84,9 +84,15 @@ impl Fanout {
     pub(super) fn select_remaining(
         self: &Arc<Self>,
         run: &Arc<QueryRun>,
-        request: SelectRequest,
+        mut request: SelectRequest,
         deletions: Vec<Hidden>,
     ) -> Result<BatchReceiver, StoreError> {
+        if !deletions.is_empty() && request.aggregates.contains(&Aggregate::Counter) && !request.is_for_rollups() {
+            // They tell the raw values of a counter beside a deleted time.
+            let others = [Aggregate::Sum, Aggregate::Min, Aggregate::Max].into_iter();
+            let others = Vec::from_iter(others.filter(|other| !request.aggregates.contains(other)));
+            request.aggregates.extend(others);
+        }
         let mut deletions =
             Vec::from_iter(deletions.into_iter().map(|one| one.without(&request.without_replica_labels)));
         if !request.skip_chunks {

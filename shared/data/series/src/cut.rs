@@ -1,7 +1,11 @@
 //! Removes deleted times from chunks.
 
+mod edges;
+
 use crate::chunk_series::Aggregated;
+use crate::counter::CounterValue;
 use crate::{AggrChunk, ChunkData};
+use edges::Edges;
 use farview_model::downsampled::whole_windows;
 use farview_model::{Samples, TimeRange, TimeSet};
 use farview_tsdb::{Chunk, ChunkError};
@@ -25,7 +29,8 @@ pub fn cut(chunk: AggrChunk, deleted: &TimeSet, resolution: i64) -> Result<Vec<A
                 parts.extend(chunk.clone().without(&others)?);
             }
             ChunkData::Aggregated(aggregates) => {
-                parts.extend(windows(aggregates, kept, kept.contains(chunk.maxt), resolution)?)
+                let remainder = Remainder { kept, has_end: kept.contains(chunk.maxt), resolution, deleted: &deleted };
+                parts.extend(windows(aggregates, remainder)?);
             }
         }
     }
@@ -33,12 +38,24 @@ pub fn cut(chunk: AggrChunk, deleted: &TimeSet, resolution: i64) -> Result<Vec<A
     Ok(parts)
 }
 
-/// Returns a chunk with the windows in `kept`. `has_end` tells whether the last window is among them.
-fn windows(all: &Aggregated, kept: TimeRange, has_end: bool, resolution: i64) -> Result<Option<AggrChunk>, ChunkError> {
+/// Consecutive windows of a chunk that remain.
+#[derive(Clone, Copy)]
+struct Remainder<'a> {
+    kept: TimeRange,
+    /// Whether the last window of the chunk is among them.
+    has_end: bool,
+    /// In ms.
+    resolution: i64,
+    /// The deleted windows of the whole chunk.
+    deleted: &'a TimeSet,
+}
+
+/// Returns a chunk with these windows.
+fn windows(all: &Aggregated, remainder: Remainder<'_>) -> Result<Option<AggrChunk>, ChunkError> {
     let mut range = TimeRange::EMPTY;
     let mut plain = |part: &Option<Chunk>| {
         let mut samples = Samples::default();
-        part.iter().try_for_each(|chunk| chunk.decode(kept, &mut samples))?;
+        part.iter().try_for_each(|chunk| chunk.decode(remainder.kept, &mut samples))?;
         let times = samples.timestamps.iter().chain(&samples.histogram_timestamps);
         range = times.fold(range, |range, t| range.union(TimeRange::new(*t, *t)));
         encode(&samples)
@@ -50,40 +67,56 @@ fn windows(all: &Aggregated, kept: TimeRange, has_end: bool, resolution: i64) ->
     if range.is_empty() {
         return Ok(None);
     }
+    let counter = encode(&counter(all, remainder, range)?)?;
+    let data = ChunkData::Aggregated(Box::new(Aggregated { count, sum, min, max, counter }));
+    Ok(Some(AggrChunk { mint: range.mint, maxt: range.maxt, data, source: None }))
+}
+
+/// Returns the counter of these windows, whose timestamps are in `range`. Like a whole one, it begins and ends with a raw value.
+fn counter(all: &Aggregated, remainder: Remainder<'_>, range: TimeRange) -> Result<Samples, ChunkError> {
+    let Remainder { kept, has_end, resolution, deleted } = remainder;
+    let of_histograms = |t| if edges::hides_reset(all, deleted)? { edges::of_histograms(all, t) } else { Ok(None) };
     let mut totals = Samples::default();
     all.counter.iter().try_for_each(|chunk| chunk.decode_counter(kept, &mut totals))?;
-    // A counter begins with the time of its first raw sample. Without it, a reader would take the samples of a finer resolution for late ones.
-    // Its value is needed for the growth within the first window.
-    let start = whole_windows(TimeRange::new(range.mint, range.mint), resolution).mint.min(range.mint - 1);
+    // Without the time of the first raw sample, a reader would take the samples of a finer resolution for late ones. That time is unknown.
+    // At the very start of the window, the series would appear a step too early.
+    let start = (whole_windows(TimeRange::new(range.mint, range.mint), resolution).mint + 1).min(range.mint - 1);
     let mut before = Samples::default();
     let removed = TimeRange::new(i64::MIN, kept.mint.saturating_sub(1));
     all.counter.iter().try_for_each(|chunk| chunk.decode_counter(removed, &mut before))?;
     if totals.timestamps.first() == Some(&range.mint) && all.start(range.mint).is_some_and(|start| start < kept.mint) {
         let previous = before.values.last().copied().unwrap_or(f64::NAN);
-        // The last deleted sample may be a wrong one, after which the counter seems to be reset.
-        let spread = first_value(max.as_ref())? - first_value(min.as_ref())?;
-        totals.timestamps.insert(0, start);
-        let total = totals.values[0];
-        totals.values.insert(0, if total == 0.0 { 0.0 } else { previous.max(total - spread) });
+        let edges = edges::of_floats(all, range.mint)?;
+        begin((&mut totals.timestamps, &mut totals.values), start, edges, previous);
     } else if totals.histogram_timestamps.first() == Some(&range.mint)
         && let Some(previous) = before.histograms.pop()
     {
-        totals.histogram_timestamps.insert(0, start);
-        totals.histograms.insert(0, previous);
+        let edges = of_histograms(range.mint)?;
+        begin((&mut totals.histogram_timestamps, &mut totals.histograms), start, edges, previous);
     }
-    // A counter ends with its last raw value, which is unknown here.
-    if let Some(last) = totals.timestamps.last().copied().filter(|_| !has_end) {
-        totals.push(last, f64::NAN);
+    if let Some(t) = totals.timestamps.last().copied().filter(|_| !has_end) {
+        totals.push(t, edges::of_floats(all, t)?.map_or(f64::NAN, |edges| edges.last));
+    } else if let Some(t) = totals.histogram_timestamps.last().copied().filter(|_| !has_end) {
+        of_histograms(t)?.into_iter().for_each(|edges| totals.push_histogram(t, edges.last));
     }
-    let data = ChunkData::Aggregated(Box::new(Aggregated { count, sum, min, max, counter: encode(&totals)? }));
-    Ok(Some(AggrChunk { mint: range.mint, maxt: range.maxt, data, source: None }))
+    Ok(totals)
 }
 
-/// Returns the value of the first window, or NaN without this aggregate.
-fn first_value(aggregate: Option<&Chunk>) -> Result<f64, ChunkError> {
-    let mut samples = Samples::default();
-    aggregate.iter().try_for_each(|chunk| chunk.decode(TimeRange::ALL, &mut samples))?;
-    Ok(samples.values.first().copied().unwrap_or(f64::NAN))
+/// Lets totals begin at the time `start` with the first raw value of their first window, or else with the `previous` total.
+fn begin<V: CounterValue>(
+    (times, totals): (&mut Vec<i64>, &mut Vec<V>),
+    start: i64,
+    edges: Option<Edges<V>>,
+    previous: V,
+) {
+    if let Some(edges) = edges.as_ref().filter(|edges| edges.total.count() != totals[0].count()) {
+        let old = totals[0].clone();
+        // A second sample of the last time is a raw value.
+        let count = times.partition_point(|t| Some(t) < times.last()) + 1;
+        totals[..count].iter_mut().for_each(|total| *total = total.minus(&old).plus(&edges.total));
+    }
+    times.insert(0, start);
+    totals.insert(0, edges.map_or(previous, |edges| edges.first));
 }
 
 fn encode(samples: &Samples) -> Result<Option<Chunk>, ChunkError> {
@@ -113,16 +146,74 @@ mod tests {
 
     #[test]
     fn the_first_window_after_a_deletion_counts_once_beside_raw_samples() {
+        for offset in [0, 1, 30_000] {
+            let mut samples = Samples::default();
+            (0..60).for_each(|minute| samples.push(minute * MINUTE + offset, 1.0));
+            let deleted = TimeSet::from_iter([TimeRange::new(10 * MINUTE, 20 * MINUTE - 1)]);
+            let without = |chunks: Vec<AggrChunk>, resolution| {
+                Vec::from_iter(chunks.into_iter().flat_map(|chunk| cut(chunk, &deleted, resolution).unwrap()))
+            };
+            let raw = without(AggrChunk::pack(&samples).unwrap(), 0);
+            let mut both = [raw, without(downsample_raw(&samples, 5 * MINUTE).unwrap(), 5 * MINUTE)].concat();
+            both.sort_by_key(|chunk| chunk.mint);
+            assert_eq!(read("sum_over_time", &both).values.iter().sum::<f64>(), 50.0, "{offset}");
+        }
+    }
+
+    #[test]
+    fn the_first_remaining_window_does_not_begin_at_a_round_time() {
         let mut samples = Samples::default();
-        (0..60).for_each(|minute| samples.push(minute * MINUTE + 1, 1.0));
-        let deleted = TimeSet::from_iter([TimeRange::new(10 * MINUTE, 20 * MINUTE - 1)]);
-        let without = |chunks: Vec<AggrChunk>, resolution| {
-            Vec::from_iter(chunks.into_iter().flat_map(|chunk| cut(chunk, &deleted, resolution).unwrap()))
-        };
-        let raw = without(AggrChunk::pack(&samples).unwrap(), 0);
-        let mut both = [raw, without(downsample_raw(&samples, 5 * MINUTE).unwrap(), 5 * MINUTE)].concat();
-        both.sort_by_key(|chunk| chunk.mint);
-        assert_eq!(read("sum_over_time", &both).values.iter().sum::<f64>(), 50.0);
+        (0..60).for_each(|minute| samples.push(minute * MINUTE + 30_000, 1.0));
+        let deleted = TimeSet::from_iter([TimeRange::new(0, 20 * MINUTE - 1)]);
+        let whole = downsample_raw(&samples, 5 * MINUTE).unwrap().into_iter();
+        let left = Vec::from_iter(whole.flat_map(|chunk| cut(chunk, &deleted, 5 * MINUTE).unwrap()));
+        // A second copy takes the path for several sources.
+        for chunks in [left.clone(), [left.clone(), left].concat()] {
+            assert_eq!(read("", &chunks).windows[0].span.mint, 20 * MINUTE + 1);
+        }
+    }
+
+    /// Returns the growth of a counter with a value for each minute, if these windows of five minutes are deleted before and after downsampling.
+    fn growths(values: &[f64], windows: std::ops::Range<i64>, as_histograms: bool) -> [f64; 2] {
+        let deleted = TimeSet::from_iter([TimeRange::new(windows.start * 5 * MINUTE, windows.end * 5 * MINUTE - 1)]);
+        [true, false].map(|is_before| {
+            let mut samples = Samples::default();
+            for (t, value) in (7..).step_by(MINUTE as usize).zip(values.iter().copied()) {
+                let histogram = FloatHistogram { count: value, zero_count: value, ..FloatHistogram::default() };
+                match () {
+                    () if is_before && deleted.contains(t) => {}
+                    () if as_histograms => samples.push_histogram(t, Arc::new(histogram)),
+                    () => samples.push(t, value),
+                }
+            }
+            let mut chunks = downsample_raw(&samples, 5 * MINUTE).unwrap();
+            if !is_before {
+                chunks = chunks.into_iter().flat_map(|chunk| cut(chunk, &deleted, 5 * MINUTE).unwrap()).collect();
+            }
+            let Samples { mut values, histograms, .. } = read("rate", &chunks);
+            values.extend(histograms.iter().map(|histogram| histogram.count));
+            values[values.len() - 1] - values[0]
+        })
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_deleted_sample_leaves_no_growth(
+            (first, length, wrong_at) in (0..300_i64, 1..4_i64, 0..5_usize),
+            wrong in proptest::sample::select(vec![0.0, 17.0, 1e9]),
+            reset_at in 1..3_000_usize,
+        ) {
+            let level = |minute: usize| if minute < reset_at { 1_000 + minute * 3 } else { 1 + (minute - reset_at) * 3 };
+            let mut values = Vec::from_iter((0..1_600).map(|minute| level(minute) as f64));
+            values[(first + length - 1) as usize * 5 + wrong_at] = wrong;
+            let is_beside = (first - 1..=first + length).contains(&(reset_at as i64 / 5));
+            let [expected, found] = growths(&values, first..first + length, false);
+            // The first raw value of a window with a reset is an estimate.
+            let tolerance = if is_beside { 15.0 } else { 0.0 };
+            proptest::prop_assert!((expected - found).abs() <= tolerance, "{expected} {found}");
+            let [expected, found] = growths(&values, first..first + length, true);
+            proptest::prop_assert!(is_beside || (expected - found).abs() <= 15.0, "histograms: {expected} {found}");
+        }
     }
 
     #[test]

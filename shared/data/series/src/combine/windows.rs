@@ -168,7 +168,8 @@ impl<'a> Sources<'a> {
 
     /// Describes a piece whose sample is at `t`, if it reaches into `range`.
     fn window(&self, piece: &Piece, t: i64, range: TimeRange) -> Option<Window> {
-        let Piece { span, count, is_uncertain, .. } = *piece;
+        let Piece { span, count, is_uncertain, is_cut, .. } = *piece;
+        let span = TimeRange::new(span.mint + i64::from(is_cut), span.maxt);
         let resolution = self.tracks[piece.track].resolution;
         let window = Window { span, t, count, resolution, is_uncertain, has_deltas: self.has_deltas };
         (t >= range.mint && span.mint <= range.maxt).then_some(window)

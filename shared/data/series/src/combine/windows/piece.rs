@@ -26,11 +26,13 @@ pub(super) struct Piece {
     pub(super) full: f64,
     /// See [`Window`](farview_model::downsampled::Window).
     pub(super) is_uncertain: bool,
+    /// Whether it is the first window after a deletion, which [begins](crate::cut) 1 ms after `span`. It may have a sample of that time.
+    pub(super) is_cut: bool,
 }
 
 impl Piece {
     pub(super) fn raw(span: TimeRange, at: usize, count: f64) -> Self {
-        Self { track: RAW, at, span, count, full: 0.0, is_uncertain: false }
+        Self { track: RAW, at, span, count, full: 0.0, is_uncertain: false, is_cut: false }
     }
 }
 
@@ -128,8 +130,10 @@ impl Counts {
                 _ => i64::MIN,
             };
             let free = out.last().map_or(i64::MIN, |last| last.span.maxt.saturating_add(1));
-            let span = TimeRange::new(window_at(t, self.resolution).mint.max(start).max(free).min(t), t);
-            out.push(Piece { full, ..Piece::raw(span, at, count) });
+            let first = window_at(t, self.resolution).mint.max(start).max(free).min(t);
+            let is_cut = first == start && first > free && first < t && first.rem_euclid(FIVE_MINUTES) == 1;
+            let span = TimeRange::new(first - i64::from(is_cut), t);
+            out.push(Piece { full, is_cut, ..Piece::raw(span, at, count) });
         }
     }
 }

@@ -1,0 +1,99 @@
+//! Finds the raw values of a downsampled counter on both sides of a deleted time.
+//!
+//! A window stores the total of the counter, with all resets added in. A wrong sample therefore stays in the totals after it has been deleted.
+//! But a chunk begins and ends with a raw value, and readers compute the growth between two chunks from these.
+//!
+//! For example, a counter at 1,000 has one sample of a billion. Each later total is a billion too high. After its deletion, the first part ends
+//! with 1,000, and the second one begins with the minimum of its first window.
+//!
+//! The invariant: the growth across a deleted time depends only on the remaining samples. For histograms and around resets, it is an estimate.
+
+use crate::chunk_series::Aggregated;
+use crate::counter::CounterValue;
+use farview_model::{FloatHistogram, Samples, TimeRange, TimeSet};
+use farview_tsdb::{Chunk, ChunkError};
+use std::sync::Arc;
+
+/// The share of a total below which a difference is due to rounding.
+const ROUNDING: f64 = 1e-12;
+
+/// The raw values of a window.
+pub(super) struct Edges<V> {
+    pub(super) first: V,
+    pub(super) last: V,
+    /// The total at its end, if the counter begins with `first`.
+    pub(super) total: V,
+}
+
+fn decode(chunk: Option<&Chunk>, until: i64) -> Result<Samples, ChunkError> {
+    let mut samples = Samples::default();
+    chunk.iter().try_for_each(|chunk| chunk.decode_counter(TimeRange::new(i64::MIN, until), &mut samples))?;
+    Ok(samples)
+}
+
+/// Returns the edges of a window with these extremes. `previous` is the last raw value before it, and `growth` counts from there.
+fn of_window((min, max): (f64, f64), previous: f64, growth: f64, tolerance: f64) -> Edges<f64> {
+    let has_dropped = min < previous - tolerance;
+    // After one reset, this is the last raw value.
+    let excess = growth - (max - previous);
+    let begins_with_reset = has_dropped && (growth - max).abs() <= tolerance;
+    let has_reset = has_dropped || excess > tolerance && excess >= min - tolerance;
+    if begins_with_reset || !has_reset {
+        return Edges { first: min, last: max, total: max };
+    }
+    // The maximum stands for the first value, because `previous` may be a wrong sample.
+    let last = if previous > max { growth - max } else { excess }.max(min).min(max);
+    Edges { first: max, last, total: max + last }
+}
+
+/// Returns the edges of the window at the time `t`, if the chunk has the extremes.
+pub(super) fn of_floats(all: &Aggregated, t: i64) -> Result<Option<Edges<f64>>, ChunkError> {
+    let totals = decode(all.counter.as_ref(), t)?;
+    let lowest = decode(all.min.as_ref(), t)?;
+    let highest = decode(all.max.as_ref(), t)?;
+    let Some(&first) = totals.values.first().filter(|_| lowest.timestamps.last() == Some(&t)) else { return Ok(None) };
+    let mut edges = Edges { first, last: first, total: first };
+    let mut previous_total = first;
+    for (time, (min, max)) in lowest.timestamps.iter().zip(lowest.values.iter().zip(&highest.values)) {
+        let Some(&total) = totals.values.get(totals.timestamps.partition_point(|other| other < time)) else { break };
+        edges = of_window((*min, *max), edges.last, total - previous_total, total.abs() * ROUNDING);
+        previous_total = total;
+    }
+    Ok((lowest.timestamps == highest.timestamps && edges.total.is_finite()).then_some(edges))
+}
+
+/// Returns whether a counter of histograms may have been reset in the `deleted` windows. Otherwise its totals can stay as they are.
+pub(super) fn hides_reset(all: &Aggregated, deleted: &TimeSet) -> Result<bool, ChunkError> {
+    let totals = decode(all.counter.as_ref(), i64::MAX)?;
+    let Some(mut previous) = totals.histograms.first().map(|total| total.count) else { return Ok(false) };
+    let sums = decode(all.sum.as_ref(), i64::MAX)?;
+    let counts = decode(all.count.as_ref(), i64::MAX)?;
+    // The least and the most that resets have added up to the last remaining window.
+    let mut added = (0.0, 0.0);
+    let mut is_after_deletion = false;
+    for ((time, sum), count) in sums.histogram_timestamps.iter().zip(&sums.histograms).zip(&counts.values) {
+        let at = totals.histogram_timestamps.partition_point(|other| other < time);
+        let Some(total) = totals.histograms.get(at).map(|total| total.count) else { break };
+        let average = sum.count / count;
+        let least = std::mem::replace(&mut previous, total) - average - total * ROUNDING;
+        if deleted.contains(*time) {
+            is_after_deletion = true;
+        } else if std::mem::take(&mut is_after_deletion) && least > added.1 {
+            return Ok(true);
+        } else {
+            added = (least, total - average);
+        }
+    }
+    // The next chunk begins with a raw value.
+    Ok(is_after_deletion && added.0 > 0.0)
+}
+
+/// Returns the edges of the window at the time `t`, if the chunk has the sums. Histograms have no extremes. The average stands for both raw
+/// values, so that a reader sees no false reset.
+pub(super) fn of_histograms(all: &Aggregated, t: i64) -> Result<Option<Edges<Arc<FloatHistogram>>>, ChunkError> {
+    let sums = decode(all.sum.as_ref(), t)?;
+    let counts = decode(all.count.as_ref(), t)?;
+    let Some((sum, count)) = sums.histograms.last().zip(counts.values.last()) else { return Ok(None) };
+    let average = sum.times(1.0 / count);
+    Ok(Some(Edges { first: Arc::clone(&average), last: Arc::clone(&average), total: average }))
+}
