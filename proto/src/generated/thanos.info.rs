@@ -164,6 +164,9 @@ pub struct FarviewAbandoned {
     pub since: i64,
     #[prost(int64, optional, tag = "6")]
     pub returned: ::core::option::Option<i64>,
+    /// For a lost volume, the time of its first sample.
+    #[prost(int64, optional, tag = "7")]
+    pub volume_start: ::core::option::Option<i64>,
 }
 /// The part of the blocks that a store selects with the action hashmod.
 #[derive(Clone, PartialEq, ::prost::Message)]

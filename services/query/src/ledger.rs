@@ -212,6 +212,7 @@ impl Ledger {
         }
         self.record(names, now);
         self.expect_damaged();
+        self.expect_stored_losses();
         self.expect_unseen(now);
         self.unserved_times = self.find_unserved_times(now);
         self.unseen_shards = self.find_unseen_shards();

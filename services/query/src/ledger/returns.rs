@@ -37,7 +37,7 @@ impl Ledger {
             component: one.component,
             labels: one.labels.to_map(),
             since: unix_millis(one.since),
-            returned: None,
+            ..Abandoned::default()
         });
         self.add_abandoned(entries.collect(), now);
     }
@@ -64,7 +64,7 @@ impl Ledger {
         let Some((_, info)) = self.present.get(address) else { return Vec::new() };
         let is_needed = |one: &&Abandoned| match info.role() {
             Role::Receive | Role::Rule => info.shards.is_some(),
-            Role::Query => one.returned.is_none(),
+            Role::Query => one.returned.is_none() || one.is_lost_volume(),
             _ => false,
         };
         self.abandoned.iter().filter(is_needed).filter(|one| !info.abandoned.contains(one)).cloned().collect()

@@ -242,7 +242,7 @@ impl Ledger {
             component: SenderInfo::COMPONENT.to_owned(),
             labels: sender.labels.to_map(),
             since: one.arrived,
-            returned: None,
+            ..Abandoned::default()
         });
         self.add_abandoned(Vec::from_iter(entry), now);
     }

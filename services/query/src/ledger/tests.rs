@@ -615,6 +615,35 @@ fn a_receiver_of_thanos_that_returns_with_an_empty_volume_leaves_its_samples_mis
 }
 
 #[test]
+fn a_lost_volume_of_thanos_outlasts_all_query_services() {
+    let thanos = |mint| Member::up("old", Arc::new(info("receive", &["edge/0"], mint, i64::MAX)));
+    let mut first = Service::new();
+    first.set("stores", [store("s", &["edge/0"], "blocks")]);
+    first.set("ring", [thanos(START - DAY)]).set("ring", [down("old")]).wait(5 * MINUTE);
+    first.set("ring", [thanos(START - MINUTE)]);
+    // A ruler stores the entries, and announces them to each new service.
+    let restarted = |stored: &Service| {
+        let abandoned = stored.ledger.abandoned().to_vec();
+        let mut service = Service::new();
+        service.wait(40 * DAY).set("rulers", [up("r", EndpointInfo { abandoned, ..info("rule", &[], 0, -1) })]);
+        assert_eq!(service.between(START - HOUR, START), NOTHING, "it has no receivers");
+        service.set("stores", [up("s", info("store", &["edge/0"], 0, START + 39 * DAY))]);
+        service.set("ring", [thanos(START + 30 * DAY)]);
+        service
+    };
+    let mut second = restarted(&first);
+    assert_eq!(second.between(START - HOUR, START), ["lost-volume-old"]);
+    assert_eq!(second.between(START - DAY, START - 3 * HOUR), NOTHING);
+    assert_eq!(second.between(START + 5 * MINUTE, START + DAY), NOTHING);
+    second.ledger.forget("lost-volume-old", second.now).unwrap();
+    assert_eq!(second.wait(MINUTE).between(START - HOUR, START), NOTHING);
+    assert_eq!(restarted(&second).between(START - HOUR, START), NOTHING);
+    // The volume is restored.
+    first.set("ring", [down("old")]).set("ring", [thanos(START - DAY)]);
+    assert_eq!(restarted(&first).between(START - 2 * HOUR, START - HOUR), NOTHING);
+}
+
+#[test]
 fn a_receiver_of_thanos_without_samples_is_replaced_at_once() {
     let thanos = |set, mint| info("receive", &[set], mint, i64::MAX);
     let shards = Some(ShardsInfo { group: "journal".to_owned(), slots: Slots::ALL, ..ShardsInfo::default() });

@@ -1,7 +1,8 @@
-//! The record of data that were declared gone. Query services exchange it, and receivers and rulers store it, so its JSON must stay readable.
+//! The record of data that were declared gone, or are lacking for good. Query services exchange it, and receivers and rulers store it, so its JSON must stay readable.
 
+use crate::SenderInfo;
 use crate::labels::{labels_from_proto, labels_to_proto};
-use farview_model::Labels;
+use farview_model::{Labels, TimeRange};
 use farview_proto::thanos::info::FarviewAbandoned;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -19,7 +20,7 @@ pub struct Abandoned {
     pub declaration: i64,
     /// The address of the endpoint, or the name of the sender.
     pub address: String,
-    /// The component of the endpoint, or [`SenderInfo::COMPONENT`](crate::SenderInfo::COMPONENT).
+    /// The component of the endpoint, or [`SenderInfo::COMPONENT`].
     pub component: String,
     /// The external labels of the data.
     pub labels: BTreeMap<String, String>,
@@ -27,16 +28,49 @@ pub struct Abandoned {
     pub since: i64,
     /// The time at which they were back. It equals `since` if the endpoint has returned without them.
     pub returned: Option<i64>,
+    /// For a [lost volume](Self::LOST_VOLUME), the time of its first sample.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume_start: Option<i64>,
 }
 
 impl Abandoned {
+    /// The component of an entry about a volume that a receiver of Thanos has lost. Its samples from `since` to `declaration` are still
+    /// expected. `returned` equals `since` when the volume is back, or was declared gone.
+    pub const LOST_VOLUME: &'static str = "lost volume";
+
+    /// Creates the entry for some of the [`SenderInfo::EARLY_RESULTS`]. It has whole minutes, so that the rules of an outage share it.
+    pub fn of_early_results(labels: &Labels, times: TimeRange) -> Self {
+        const MINUTE: i64 = 60_000;
+        let end = (times.maxt.div_euclid(MINUTE) + 1) * MINUTE;
+        let since = times.mint.div_euclid(MINUTE) * MINUTE;
+        Self {
+            declaration: end,
+            address: format!("{}{:08x}", SenderInfo::EARLY_RESULTS, labels.hash64() as u32),
+            component: SenderInfo::COMPONENT.to_owned(),
+            labels: labels.to_map(),
+            since,
+            returned: Some(end),
+            volume_start: None,
+        }
+    }
+
+    /// Returns whether the component is [`Self::LOST_VOLUME`].
+    pub fn is_lost_volume(&self) -> bool {
+        self.component == Self::LOST_VOLUME
+    }
+
     /// Adds entries to a list, and drops those that have expired at `now`. Of two entries about the same data, the one with the later return
     /// stays. The result does not depend on the order of the calls.
     pub fn merge(list: &mut Vec<Self>, entries: impl IntoIterator<Item = Self>, now: i64) {
         list.extend(entries);
-        list.retain(|one| one.returned.is_some() || now.saturating_sub(one.declaration) <= AWAITED_FOR);
-        list.sort_by(|a, b| a.key().cmp(&b.key()).then(b.returned.cmp(&a.returned)).then(a.since.cmp(&b.since)));
+        let is_recent = |one: &Self| now.saturating_sub(one.declaration) <= AWAITED_FOR;
+        list.retain(|one| one.returned.is_some() || one.is_lost_volume() || is_recent(one));
+        let rank = |one: &Self| (Reverse(one.returned), one.since, Reverse(one.volume_start));
+        list.sort_by(|a, b| a.key().cmp(&b.key()).then(rank(a).cmp(&rank(b))));
         list.dedup_by(|a, b| a.key() == b.key());
+        // Each outage can add early results. They must leave room for the others.
+        let mut room = 0..MAX_ENTRIES / 2;
+        list.retain(|one| !SenderInfo::names_early_results(&one.address) || room.next().is_some());
         list.truncate(MAX_ENTRIES);
     }
 
@@ -53,6 +87,7 @@ impl Abandoned {
             labels: entry.labels.as_ref().map(labels_from_proto).unwrap_or_default().to_map(),
             since: entry.since,
             returned: entry.returned,
+            volume_start: entry.volume_start,
         }
     }
 
@@ -64,6 +99,7 @@ impl Abandoned {
             labels: Some(labels_to_proto(&Labels::from_pairs(&self.labels))),
             since: self.since,
             returned: self.returned,
+            volume_start: self.volume_start,
         }
     }
 }

@@ -54,6 +54,10 @@ impl SenderInfo {
     /// The name of the entries of [`Self::of_result`]. That of each sender contains `@`.
     pub const RESULTS: &'static str = "results";
 
+    /// The start of the names of the entries about results that a ruler has stored before the silence of a sender was known. The name of
+    /// a sender has no slash.
+    pub const EARLY_RESULTS: &'static str = "results/early@";
+
     /// The label by which a ruler marks the times that a slow group has skipped. Prometheus would lack them too, so they are no backlog.
     pub const SKIPPED_LABEL: &'static str = "skipped";
 
@@ -61,6 +65,11 @@ impl SenderInfo {
     pub fn of_result(metric: &str, reach: Option<i64>) -> Self {
         let labels = Labels::from_pairs([(METRIC_NAME, metric)]);
         Self { name: Self::RESULTS.to_owned(), labels, late_backlogs: vec![TimeRange::ALL], reach, ..Self::default() }
+    }
+
+    /// Returns whether an entry with this name is one of [`Self::EARLY_RESULTS`].
+    pub fn names_early_results(name: &str) -> bool {
+        name.starts_with(Self::EARLY_RESULTS)
     }
 
     /// Returns the address in the name of an entry that is about an endpoint. The name of a sender has no colon.
