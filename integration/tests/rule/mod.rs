@@ -2,6 +2,7 @@
 
 mod backfill;
 mod bucket;
+mod corrections;
 mod doctor;
 mod edits;
 mod faults;

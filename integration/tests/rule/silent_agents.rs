@@ -18,7 +18,7 @@ const RULES: &str = "groups: [{name: a, query_offset: 3m, rules: [
     {record: 'instance:hot', expr: 'max by (cluster, instance) (last_over_time(hot[40s]))'},
     {alert: Recorded, expr: 'instance:hot > 0'}]}]";
 
-fn series(agent: &str, metric: &str, instance: &str, samples: impl Iterator<Item = (i64, f64)>) -> Series {
+pub(super) fn series(agent: &str, metric: &str, instance: &str, samples: impl Iterator<Item = (i64, f64)>) -> Series {
     let labels = [
         ("__name__", metric),
         ("cluster", "west"),

@@ -312,6 +312,7 @@ impl farview_bootstrap::App for App {
             concurrency: rules.concurrency,
             fillers: Semaphore::new(FILLERS),
             last_progress: Default::default(),
+            abandoned,
         });
         let sender_of_log = journal.is_none().then(|| Arc::clone(&shared));
         let step_aside = membership.step_aside.clone();
@@ -367,7 +368,6 @@ impl farview_bootstrap::App for App {
                 external,
                 instance_id,
                 bucket_id,
-                abandoned,
                 catch_up,
                 board: manager.board(),
                 has_started: Default::default(),

@@ -47,6 +47,8 @@ pub(crate) type QueryCounts = Family<[(&'static str, String); 1], Counter>;
 const HEDGE_AFTER: Duration = Duration::from_secs(5);
 /// Time for which a query service that has failed is tried last.
 const AVOID_FOR: Duration = Duration::from_secs(15);
+/// Maximum age of the results for which other rulers are asked for corrections, in ms. By default, rulers make up no older times.
+const MAX_CORRECTED_AGE: i64 = 36 * 3_600_000;
 
 /// A query. All times are in ms.
 #[derive(Debug, Clone, Copy)]
@@ -72,6 +74,8 @@ pub(crate) struct Query<'a> {
     pub(crate) corrections: Option<&'a str>,
     /// The values of [`attached::OF_RULERS`].
     pub(crate) unstored: &'a [String],
+    /// The value of [`attached::CORRECTED_FOR`].
+    pub(crate) corrected_for: Option<u64>,
 }
 
 impl<'a> Query<'a> {
@@ -89,6 +93,7 @@ impl<'a> Query<'a> {
             attached: None,
             corrections: None,
             unstored: &[],
+            corrected_for: None,
         }
     }
 
@@ -113,6 +118,8 @@ pub(crate) struct Answer {
     pub(crate) silent_agents: Vec<MissingInput>,
     /// The times from the last scrape before a late backlog until its arrival, in ms.
     pub(crate) late_backlog: Option<TimeRange>,
+    /// The end of the last times whose recorded series may be wrong for that reason, or as [early results](SenderInfo::EARLY_RESULTS).
+    pub(crate) wrong_until: Option<i64>,
     /// The other warnings and infos.
     pub(crate) notes: Vec<String>,
     pub(crate) is_from_farview: bool,
@@ -154,11 +161,14 @@ impl Answer {
         if !is_note {
             return self.missing.push(MissingInput::new(notice, replica_labels));
         }
-        self.notes.push(text);
         if let Cause::LateBacklog(arrived) = notice.cause {
             let times = TimeRange::new(notice.times.mint, arrived);
-            self.late_backlog = Some(self.late_backlog.map_or(times, |known| known.union(times)));
+            self.wrong_until = self.wrong_until.max(Some(arrived));
+            if !notice::quotes_early_results(&text) {
+                self.late_backlog = Some(self.late_backlog.map_or(times, |known| known.union(times)));
+            }
         }
+        self.notes.push(text);
         if matches!(&notice.cause, Cause::Missing(data) if data.component == SenderInfo::COMPONENT) {
             self.silent_agents.push(MissingInput::new(notice, replica_labels));
         }
@@ -220,6 +230,8 @@ pub(crate) struct Client {
     pub(crate) written: Mutex<BTreeSet<String>>,
     /// The [writers](crate::book::RuleEntry::writer) of its rules.
     pub(crate) writers: Mutex<BTreeSet<u32>>,
+    /// A hash of its rules and labels that it shares with its replicas and the other members.
+    pub(crate) rules_id: AtomicU64,
     pub(crate) silent_agents: SilentAgents,
     pub(crate) late_backlogs: LateBacklogs,
     method: Method,
@@ -253,6 +265,7 @@ impl Client {
             metrics: AtomicU64::new(0),
             written: Mutex::default(),
             writers: Mutex::default(),
+            rules_id: AtomicU64::new(0),
             silent_agents: SilentAgents::default(),
             late_backlogs: LateBacklogs::default(),
             method: if flags.method == "GET" { Method::GET } else { Method::POST },
@@ -276,6 +289,7 @@ impl Client {
         let limit = self.timeout;
         let answer = timeout(limit, async {
             let answer = self.first_answer(self.routes(true), query).await?;
+            let answer = self.with_corrections_of_others(answer, query).await?;
             if answer.has_rebuilt_histograms && self.grpc.is_some() && !answer.has_used_attached {
                 return self.first_answer(self.routes(false), query).await;
             }
@@ -298,6 +312,21 @@ impl Client {
             }
             *self.expiry.lock() = Some((Instant::now(), text.clone()));
         }
+        Ok(answer)
+    }
+
+    /// Repeats a query if other rulers may have corrections of the recorded series in its answer.
+    async fn with_corrections_of_others(&self, mut answer: Answer, query: Query<'_>) -> Result<Answer, Failure> {
+        let is_recent = answer.wrong_until.is_some_and(|time| crate::clock::now() - time < MAX_CORRECTED_AGE);
+        if !is_recent || ["probe", "restore"].contains(&query.kind) || self.http.is_empty() && self.local.is_none() {
+            return Ok(answer);
+        }
+        let query = Query { corrected_for: Some(self.rules_id.load(Ordering::Relaxed)), ..query };
+        let corrected = self.first_answer(self.routes(true), query).await?;
+        if corrected.has_used_attached {
+            return Ok(corrected);
+        }
+        answer.missing.extend(corrected.missing);
         Ok(answer)
     }
 
@@ -462,6 +491,7 @@ impl Client {
             parameters.extend(query.attached.map(|series| (attached::PARAMETER, series.to_owned())));
             parameters.extend(query.corrections.map(|series| (attached::CORRECTIONS, series.to_owned())));
             parameters.extend(query.unstored.iter().map(|selector| (attached::OF_RULERS, selector.clone())));
+            parameters.extend(query.corrected_for.map(|id| (attached::CORRECTED_FOR, id.to_string())));
             // VictoriaMetrics would answer for a time 30 seconds earlier, and takes the step of an instant query for its lookback.
             parameters.push(("nocache", "1".to_owned()));
             times.extend((query.step == 0 && query.lookback > 0).then_some(("step", query.lookback)));

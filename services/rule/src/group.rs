@@ -17,6 +17,7 @@
 mod catch_up;
 mod corrections;
 mod early_ends;
+mod early_results;
 mod edits;
 mod evaluation;
 mod held;
@@ -34,6 +35,7 @@ mod sent;
 mod unanswered;
 mod visibility;
 
+pub(crate) use corrections::correct_results;
 pub(crate) use inputs::affected;
 pub(crate) use overlap::shared_progress;
 pub(crate) use rule::RuleRun;
@@ -129,6 +131,10 @@ impl GroupRun {
                 } else if self.starved >= SLOW_AFTER {
                     self.rules.iter_mut().for_each(|rule| rule.give_up_gaps(&self.scope));
                 }
+            }
+            if self.rules.iter().any(|rule| rule.may_end_held_alert(&self.scope)) {
+                let spare = duration((schedule.next(t) - now()).min(schedule.interval));
+                drop(timeout(spare, Box::pin(held::adopt_from_replicas(&self.scope))).await);
             }
             // The clock of the system may be changed meanwhile.
             while (t..schedule.next(t)).contains(&now()) {
@@ -446,8 +452,7 @@ impl GroupRun {
         if !keeps_previous {
             marks.insert(scope.shared.history.rule_set_labels(scope.group()), Some(latest));
         }
-        let history = &scope.shared.history;
-        if !history.is_divided && !history.replica_labels.is_empty() && scope.shared.notifier.is_failing() {
+        if scope.shared.history.has_replicas() && scope.shared.notifier.is_failing() {
             marks.insert(progress_labels(&scope.group().id, WITHOUT_ALERTMANAGER), Some(latest));
         }
         let now = now();

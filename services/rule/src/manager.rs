@@ -356,6 +356,8 @@ impl Manager {
         // Query services have the previous announcement for some seconds.
         let loaded = before.book.rules.iter().chain(&book.rules);
         *client.writers.lock() = loaded.map(|entry| entry.writer).collect();
+        let rules_id = book.rules.iter().map(|entry| entry.writer.into()).fold(book.expressions, u64::wrapping_add);
+        client.rules_id.store(rules_id, Ordering::Relaxed);
         client.metrics.store(hash(([&client.ruler], Vec::from_iter(written_names(&board)))), Ordering::Relaxed);
         let metrics = &self.shared.metrics;
         metrics.forget(
@@ -364,10 +366,7 @@ impl Manager {
         );
         for number in board.own_groups() {
             let group = &book.groups[number];
-            let shared = Arc::clone(&self.shared);
-            let board = Arc::clone(&board);
-            let metrics = metrics.group(group);
-            let scope = Scope { shared, board, number, metrics, overlap: Default::default() };
+            let scope = Scope::new(Arc::clone(&self.shared), Arc::clone(&board), number);
             let rules = runs[group.rules.clone()].iter_mut().filter_map(Option::take).collect();
             let mut group = GroupRun::new(scope, rules);
             let stop = self.stop_tasks.clone();

@@ -146,7 +146,7 @@ impl Collector {
 
     /// Returns the entries of a list, deduplicated.
     pub(crate) async fn list(&self, run: &Arc<QueryRun>, request: ListRequest) -> Result<Vec<Value>, StoreError> {
-        let is_of_results = request.list == lists::UNSTORED_RESULTS;
+        let is_of_results = [lists::UNSTORED_RESULTS, lists::CORRECTED_RESULTS].contains(&&*request.list);
         let is_of_rules = is_of_results || request.list == lists::ALERTMANAGERS;
         // Alertmanagers belong to no tenant.
         if request.list == lists::ALERTMANAGERS && run.tenant.enforced.is_some() {

@@ -234,7 +234,7 @@ impl Grpc {
         info.buckets = self.endpoints.buckets();
         info.rollups = self.endpoints.rollups();
         // The rules above this service have lacked these data too.
-        info.senders = self.endpoints.ledger().returned_endpoints().collect();
+        info.senders = self.endpoints.ledger().announced_backlogs();
         info.abandoned = self.endpoints.ledger().abandoned().to_vec();
         let mut range = TimeRange::EMPTY;
         let mut tsdbs = Vec::new();

@@ -11,7 +11,7 @@ use super::{Api, MAX_POINTS, Settings};
 use crate::evaluate::evaluated::{Details, Evaluated};
 use crate::evaluate::querier::ExplainSource;
 use crate::evaluate::query::{Query, When};
-use crate::request::{AttachedSeries, Notes, with_reservation};
+use crate::request::{Notes, with_reservation};
 use axum::extract::State;
 use axum::http::HeaderValue;
 use axum::response::Response;
@@ -176,15 +176,18 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, resolutions:
         When::Range { .. } => ("query_range", api.settings.range),
     };
     let mut request = params.run_with(&api.settings, attempts.partial_response, api.engine.budget())?;
-    let selectors = params.selectors(attached::OF_RULERS)?;
-    if let Some(request) = Arc::get_mut(&mut request).filter(|_| !selectors.is_empty()) {
+    let of_rulers = unstored::requests(api, params, &query)?;
+    let mut about_rulers = Vec::new();
+    if let Some(request) = Arc::get_mut(&mut request).filter(|_| !of_rulers.is_empty()) {
         let run = params.run(&api.settings, api.engine.budget())?;
-        let results = unstored::results(&api.collector, &run, &selectors).await?;
-        if results.is_empty() {
-            return Ok(response::json(&json!({"resultType": "vector", "result": []}), &run.notes()));
+        let results = unstored::results(api, &run, of_rulers).await?;
+        about_rulers = Vec::from_iter(results.warnings);
+        if results.series.is_empty() {
+            let notes = Notes { complete: about_rulers.is_empty(), warnings: about_rulers, ..Notes::default() };
+            let kind = if matches!(when, When::Instant(_)) { "vector" } else { "matrix" };
+            return Ok(response::json(&json!({"resultType": kind, "result": []}), &notes));
         }
-        let results = results.into_iter().map(|series| AttachedSeries { series, is_correction: false });
-        request.attached = request.attached.iter().cloned().chain(results).collect();
+        request.attached = request.attached.iter().cloned().chain(results.series).collect();
     }
     let bypass = bypass.or((!request.attached.is_empty()).then_some("a ruler has attached series"));
     let began = Instant::now();
@@ -205,6 +208,8 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, resolutions:
         }
     };
     let mut notes = notes.with(&annotations, text);
+    notes.complete &= about_rulers.is_empty();
+    notes.warnings.extend(about_rulers);
     let length = if let When::Range { start, end, .. } = when { Some(end - start) } else { None };
     api.engine.metrics.observe(length, began.elapsed());
     let duration = |millis: i64| PromDuration::from_millis(millis.unsigned_abs());

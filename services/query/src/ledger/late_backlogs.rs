@@ -10,11 +10,11 @@
 //!
 //! The invariant: the info lasts as long as the results, also if their rule is removed. A query service has no storage. It hands the names and
 //! ranges of the rules to the receivers, which store them with the times. They also get the times of a sender or an endpoint that returns
-//! after it was declared gone.
+//! after it was declared gone, and those of the results that a ruler has stored before an outage was known.
 
 use super::rulers::ALERTS;
 use super::{EndpointCriteria, Ledger};
-use farview_model::{Labels, METRIC_NAME, TimeRange};
+use farview_model::{Labels, METRIC_NAME, TimeRange, TimeSet};
 use farview_storeapi::{EndpointInfo, Notice, Role, SenderInfo, notice};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,6 +82,17 @@ impl Ledger {
         all
     }
 
+    /// Returns the late backlogs for a query service above this one, with one entry for each sender. Only that may know the names of its rules.
+    pub(crate) fn announced_backlogs(&self) -> Vec<SenderInfo> {
+        let mut all: BTreeMap<&str, SenderInfo> = BTreeMap::new();
+        for sender in self.late_backlogs.iter().filter(|info| info.labels.get(METRIC_NAME).is_none()) {
+            let known = all.entry(&sender.name).or_insert_with(|| sender.clone());
+            let times = TimeSet::from_iter(known.late_backlogs.iter().chain(&sender.late_backlogs).copied());
+            known.late_backlogs = times.iter().collect();
+        }
+        all.into_values().collect()
+    }
+
     /// Returns the results that rules derive from earlier results, each with the time for which it depends on them, in ms.
     pub(super) fn find_derived_results(&self) -> BTreeMap<String, i64> {
         if self.late_backlogs.is_empty() {
@@ -120,12 +131,17 @@ impl Ledger {
             let times = sender.late_backlogs.iter().map(extended).filter(|times| times.overlaps(criteria.range));
             if let Some(times) = times.reduce(TimeRange::union).filter(|_| self.may_depend_on(sender, criteria)) {
                 let tenant = sender.labels.only(|name| self.tenant_label.as_deref() == Some(name));
-                let name = if criteria.may_match(&tenant) { &sender.name } else { "of another tenant" };
+                let name = match () {
+                    () if SenderInfo::names_early_results(&sender.name) => SenderInfo::EARLY_RESULTS,
+                    () if criteria.may_match(&tenant) => &sender.name,
+                    () => "of another tenant",
+                };
                 let (all, arrived) = found.entry(name).or_insert((times, i64::MIN));
                 *all = all.union(times);
                 *arrived = sender.late_backlogs.iter().map(|times| times.maxt).fold(*arrived, i64::max);
             }
         }
+        let early = found.remove_entry(SenderInfo::EARLY_RESULTS).map(|(name, backlog)| (name.to_owned(), backlog));
         let mut found = Vec::from_iter(found.into_iter().map(|(name, backlog)| (name.to_owned(), backlog)));
         // Rulers need the times of all of them.
         let others = found.split_off(found.len().min(MAX_NOTICES));
@@ -136,7 +152,11 @@ impl Ledger {
                 *last = arrived.max(*last);
             }
         }
-        found.into_iter().map(|(name, (times, arrived))| notice::late_backlog(&name, times, arrived)).collect()
+        found
+            .into_iter()
+            .chain(early)
+            .map(|(name, (times, arrived))| notice::late_backlog(&name, times, arrived))
+            .collect()
     }
 
     fn rule_names(&self) -> impl Iterator<Item = &str> {

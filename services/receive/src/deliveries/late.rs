@@ -298,7 +298,10 @@ impl LateBacklogs {
 
     /// Returns the time at which the last late backlog has arrived, in ms.
     pub(crate) fn last_arrival(&self) -> Option<i64> {
-        self.0.lock().senders.values().filter_map(|sender| Some(sender.times().last()?.maxt)).max()
+        let senders = &self.0.lock().senders;
+        // The outage before which rules have stored early results has had its own alert.
+        let late = senders.iter().filter(|(name, _)| !SenderInfo::names_early_results(name));
+        late.filter_map(|(_, sender)| Some(sender.times().last()?.maxt)).max()
     }
 
     /// Returns whether the bucket is known to have all findings.

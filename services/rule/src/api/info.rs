@@ -30,7 +30,6 @@ pub(crate) struct RulerInfo {
     pub(crate) shared: Arc<Shared>,
     pub(crate) instance_id: String,
     pub(crate) bucket_id: u64,
-    pub(crate) abandoned: farview_member::AbandonedList,
     /// `None` unless Thanos has left results in `--data-dir`.
     pub(crate) volume: Option<Volume>,
     /// `--farview.rule-catch-up`, in ms.
@@ -91,7 +90,7 @@ impl Info for RulerInfo {
             label_sets: vec![self.external.clone()],
             component: "rule".to_owned(),
             rules: true,
-            abandoned: self.abandoned.exchange(request.into_inner().farview_abandoned, crate::clock::now()),
+            abandoned: self.shared.abandoned.exchange(request.into_inner().farview_abandoned, crate::clock::now()),
             senders: waiting::results(&self.board.borrow(), &self.external, &self.shared),
             notices: Vec::from_iter((!self.shared.history.stores_progress).then(|| DROPPED_PROGRESS.to_owned())),
             instance_id: self.instance_id.clone(),

@@ -1,19 +1,29 @@
-//! Tells query services the Alertmanagers of the ruler, and the results that it has not stored.
+//! Tells query services the Alertmanagers of the ruler, the results that it has not stored, and the corrections of stored ones.
 
 use crate::book::may_write;
-use crate::group::Shared;
+use crate::client::Client;
+use crate::clock::now;
+use crate::group::{Scope, Shared, correct_results};
 use crate::status::Board;
 use crate::status::kept::as_series;
 use farview_bootstrap::JsonMethod;
-use farview_model::{Labels, Matcher};
+use farview_model::{Labels, Matcher, TimeRange};
+use farview_rules::{Rule, Sample};
 use farview_storeapi::attached;
 use farview_storeapi::federated::WithWarnings;
 use farview_storeapi::lists::{self, ListRequest};
 use farview_storeapi::request::matchers_from_proto;
 use serde_json::{Value, json};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::timeout;
 use tonic::Status;
+
+/// Maximum time for which a request waits for corrections, and for which they are computed.
+const MAX_WAIT: Duration = Duration::from_secs(2);
+const MAX_WORK: Duration = Duration::from_mins(2);
 
 #[derive(Clone)]
 pub(crate) struct ListsMethod {
@@ -40,11 +50,52 @@ impl ListsMethod {
         }
         samples.first()?;
         let added = self.shared.history.added_labels(group?).await.ok()?;
-        let matches =
-            |labels: &Labels| matchers.iter().all(|one| one.matches(labels.get(one.name()).unwrap_or_default()));
-        let all = as_series(&samples, |labels| Some(output.stored_labels(labels)?.with(&added)).filter(matches));
-        (!all.is_empty()).then(|| attached::encode(&all))
+        encode(&samples, matchers, |labels| Some(output.stored_labels(labels)?.with(&added)))
     }
+
+    /// Returns the entry of [`lists::CORRECTED_RESULTS`] for the samples of some times, if it has one.
+    async fn corrected_results(&self, matchers: &[Matcher], times: TimeRange) -> Option<Value> {
+        let board = Arc::clone(&self.board.borrow());
+        let own = board.own_groups().flat_map(|group| board.book.groups[group].rules.clone());
+        let is_wanted = |rule: &Rule| rule.alerting.is_none() && may_write(rule, matchers);
+        let scope = |group| Scope::new(Arc::clone(&self.shared), Arc::clone(&board), group);
+        let wanted = own.filter(|number| is_wanted(&board.book.rules[*number].rule));
+        let rules = Vec::from_iter(wanted.map(|number| (scope(board.book.rules[number].group), number)));
+        rules.first()?;
+        // The task goes on after the request, so that a later one finds its results.
+        let work = timeout(MAX_WORK, corrections(Arc::clone(&self.shared.client), rules, times));
+        let Ok(Ok(Ok(Some(samples)))) = timeout(MAX_WAIT, tokio::spawn(work)).await else {
+            return Some(Value::Null);
+        };
+        encode(&samples, matchers, |labels| Some(labels.clone())).map(Value::String)
+    }
+}
+
+/// Returns the matching series in the format of a list entry, if there are any.
+fn encode(samples: &[Sample], matchers: &[Matcher], labels_of: impl Fn(&Labels) -> Option<Labels>) -> Option<String> {
+    let matches = |labels: &Labels| matchers.iter().all(|one| one.matches(labels.get(one.name()).unwrap_or_default()));
+    let all = as_series(samples, |labels| labels_of(labels).filter(matches));
+    (!all.is_empty()).then(|| attached::encode(&all))
+}
+
+/// Returns the corrections of some recording rules for the samples of these times, or `None` if they lack data.
+async fn corrections(client: Arc<Client>, rules: Vec<(Scope, usize)>, times: TimeRange) -> Option<Vec<Sample>> {
+    // The other ruler may have learned of the backlog first.
+    client.probe_backlogs(times).await.ok()?;
+    if client.late_backlogs.is_arriving() {
+        return None;
+    }
+    let mut samples = Vec::new();
+    for (scope, number) in rules {
+        let offset = scope.board.book.groups[scope.number].query_offset;
+        let last = times.maxt.saturating_add(offset);
+        if !correct_results(&scope, number, last).await {
+            return None;
+        }
+        let status = scope.board.rules[number].as_ref()?.lock();
+        samples.extend(status.corrections.between(times.mint.saturating_add(offset), last).cloned());
+    }
+    Some(samples)
 }
 
 #[tonic::async_trait]
@@ -58,6 +109,12 @@ impl JsonMethod for ListsMethod {
         if request.list == lists::UNSTORED_RESULTS {
             let results = self.unstored_results(&matchers_from_proto(&request.targets)?).await;
             return Ok((results.into_iter().map(Value::String).collect(), Vec::new()));
+        }
+        let is_from_replica = request.asker == self.shared.client.rules_id.load(Ordering::Relaxed);
+        if request.list == lists::CORRECTED_RESULTS && !is_from_replica {
+            let times = TimeRange::new(request.start.clamp(0, now()), request.end.clamp(0, now()));
+            let results = self.corrected_results(&matchers_from_proto(&request.targets)?, times).await;
+            return Ok((results.into_iter().collect(), Vec::new()));
         }
         let urls = self.shared.notifier.urls().filter(|_| request.list == lists::ALERTMANAGERS);
         Ok((urls.map(|url| json!({ "url": url })).collect(), Vec::new()))

@@ -1,6 +1,6 @@
 //! Asks the query services for samples that have arrived after rules had gone on without them. Only a query for results of rules tells of these.
 
-use super::{Client, Query};
+use super::{Answer, Client, Failure, Query};
 use crate::clock::now;
 use farview_facts::ruler::PROBE_METRIC;
 use farview_model::TimeRange;
@@ -88,7 +88,7 @@ impl LateBacklogs {
         loop {
             let asked = now();
             let lookback = (asked - answered).clamp(0, MAX_AGE) + COMPLETE_AFTER;
-            let answer = client.query(Query { lookback, ..Query::instant("probe", PROBE_METRIC, asked) }).await;
+            let answer = client.probe_backlogs(TimeRange::new(asked - lookback, asked)).await;
             if let Ok(answer) = &answer {
                 self.state.lock().has_senders = answer.notes.iter().any(|note| notice::quotes_steady_senders(note));
                 // A receiver that is away may know of further ones.
@@ -101,6 +101,14 @@ impl LateBacklogs {
                 }
             }
         }
+    }
+}
+
+impl Client {
+    /// Sends a query whose answer tells of the late backlogs of these times. Like each query, it adds them to [`Self::late_backlogs`].
+    pub(crate) async fn probe_backlogs(&self, times: TimeRange) -> Result<Answer, Failure> {
+        let lookback = (times.maxt - times.mint).clamp(1, 3 * MAX_AGE);
+        self.query(Query { lookback, ..Query::instant("probe", PROBE_METRIC, times.maxt) }).await
     }
 }
 

@@ -18,10 +18,13 @@ use crate::book::RuleEntry;
 use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
 use crate::notifier::late::GROUP_WAIT;
+use crate::status::Health;
 use crate::status::gaps::Gap;
 use farview_model::rules::AlertState;
 use farview_model::{Labels, METRIC_NAME, is_stale_nan};
-use farview_rules::{ALERT_STATE, ALERTS, AffectedResults, Alert, Notification, RuleState, Sample, Strategy, Unknown};
+use farview_rules::{
+    ALERT_STATE, ALERTS, AffectedResults, Alert, Notification, Pattern, RuleState, Sample, Strategy, Unknown,
+};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -120,6 +123,16 @@ impl RuleRun {
             return CatchUpOutcome::Incomplete;
         }
         let Some(answers) = self.answers(scope, &times).await else { return CatchUpOutcome::Unavailable };
+        let cause = match &self.status.lock().health {
+            Health::Incomplete(cause) if aborts && times.first() == Some(&cause.since) => Some(Arc::clone(cause)),
+            _ => None,
+        };
+        if let Some(cause) = cause
+            && answers[0].as_ref().is_ok_and(|answer| answer.missing.is_empty())
+        {
+            let returned = inputs::affected(self.entry(scope), &cause.missing_inputs).patterns().to_vec();
+            Box::pin(self.correct_early_results(scope, cause.since, returned)).await;
+        }
         for ((time, answer), mut missing_inputs) in times.into_iter().zip(answers).zip(missing_inputs) {
             let result = answer.map(|answer| {
                 missing_inputs.extend(answer.missing);
@@ -286,6 +299,12 @@ impl RuleRun {
             let left = schedule.times(first, until).map(|time| (time, gap.affected.clone())).collect();
             return self.gaps.fill(&gap, left, schedule.interval, now());
         };
+        if let Some(Ok(answer)) = answers.get(1).filter(|_| is_recording && earlier.is_none()) {
+            let lacking = self.affected_by(scope, &answer.missing).union(&steps[1].1);
+            let is_back = |pattern: &&Pattern| lacking.patterns().iter().all(|other| other.source != pattern.source);
+            let returned = gap.affected.patterns().iter().filter(is_back).cloned().collect();
+            Box::pin(self.correct_early_results(scope, first, returned)).await;
+        }
         let mut left = Vec::new();
         let mut results = Vec::new();
         // The state of an alert depends on all earlier times. If one of them lacks data, the later ones stay in the gap too.
@@ -313,7 +332,7 @@ impl RuleRun {
             if !is_recording {
                 self.state.refresh(&state);
                 let mut alerts = state.notifications(&cx);
-                alerts.retain(|alert| !stored.has(alert));
+                alerts.retain(|alert| !stored.has(scope, alert));
                 self.send_late(scope, alerts, time, &gap, &affected);
                 unsettled = unsettled.union(&gap.affected.intersection(&affected));
                 affected = affected.union(&unsettled);

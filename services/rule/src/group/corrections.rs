@@ -1,7 +1,7 @@
 //! Computes the recorded series that a rule reads again, for the times of a [late backlog](super::late_backlogs).
 //!
 //! Stored results cannot be replaced. So the ruler keeps the samples that differ from them, and each reader sends these along with its queries.
-//! The query service puts them in the place of the stored ones.
+//! The query service puts them in the place of the stored ones. For a reader in another ruler, it fetches them through the API.
 //!
 //! For example, a node is cut off from 12:00 to 12:30, and `cluster:errors` is 0 without it. With its backlog, the expression gives 7 at 12:10.
 //! The alerting rule `cluster:errors > 0` is evaluated again, and finds that 7.
@@ -56,15 +56,17 @@ fn unchecked_times(scope: &Scope, number: usize, last: i64) -> Vec<i64> {
     let group = &scope.board.book.groups[entry.group];
     let Some(mut status) = scope.board.rules[number].as_ref().map(|status| status.lock()) else { return Vec::new() };
     let last = (last - scope.group().query_offset + group.query_offset).min(status.visible.until);
+    let longest_wait = scope.shared.catch_up.max(MAX_BACKLOG_AGE + entry.needed_past);
     let corrections = &mut status.corrections;
     let due = TimeRange::new(corrections.backlogs_until + 1, now());
     corrections.backlogs_until = due.maxt;
     if let Some(late) = scope.shared.client.late_backlogs.times(due) {
+        let recent = TimeRange::new(now() - MAX_BACKLOG_AGE - entry.needed_past, i64::MAX);
         corrections.add_unchecked(TimeRange::new(late.mint + group.query_offset + 1, late.maxt + CORRECTED_WITHIN));
+        corrections.unchecked = corrections.unchecked.map(|times| times.intersect(recent));
     }
-    let oldest = now() - MAX_BACKLOG_AGE - entry.needed_past;
-    corrections.unchecked.take_if(|times| times.maxt < oldest);
-    let wanted = corrections.unchecked.map(|times| times.intersect(TimeRange::new(oldest, last)));
+    corrections.unchecked.take_if(|times| times.is_empty() || times.maxt < now() - longest_wait);
+    let wanted = corrections.unchecked.map(|times| times.intersect(TimeRange::new(i64::MIN, last)));
     wanted.into_iter().flat_map(|times| group.schedule.times(times.mint, times.maxt)).collect()
 }
 
@@ -80,21 +82,35 @@ pub(super) fn recheck_inputs(scope: &Scope, reader: usize, times: TimeRange) {
     }
 }
 
-/// Corrects the results that the rule `reader` reads up to its evaluation time `last`. Returns the data that are missing for this, or `None`
-/// if no query service answers.
-async fn correct_inputs(scope: &Scope, reader: usize, last: i64) -> Option<Vec<MissingInput>> {
+/// Corrects the results of some recording rules up to the evaluation time `last`. Returns the data that are missing for this, or `None` if no
+/// query service answers.
+async fn correct_rules(scope: &Scope, numbers: Vec<usize>, last: i64) -> Option<Vec<MissingInput>> {
     let mut missing_inputs = Vec::new();
-    for number in recorders(&scope.board.book, reader) {
+    for number in numbers.into_iter().filter(|number| !unchecked_times(scope, *number, last).is_empty()) {
         let entry = &scope.board.book.rules[number];
-        let times = unchecked_times(scope, number, last);
-        let Some(status) = scope.board.rules[number].as_ref().filter(|_| !times.is_empty()) else { continue };
+        let Some(status) = &scope.board.rules[number] else { continue };
+        let turn = Arc::clone(&status.lock().corrections.turn);
+        let _turn = turn.lock().await;
         // This copy of the rule stores nothing.
         let mut run = RuleRun::new(Arc::clone(&entry.rule));
         run.number = number;
         run.status = Arc::clone(status);
+        let times = unchecked_times(scope, number, last);
         missing_inputs.extend(run.correct(&scope.of_group(entry.group), &times).await?);
     }
+    Some(missing_inputs)
+}
+
+/// Like [`correct_rules`], for the rules that the rule `reader` reads.
+async fn correct_inputs(scope: &Scope, reader: usize, last: i64) -> Option<Vec<MissingInput>> {
+    let missing_inputs = correct_rules(scope, recorders(&scope.board.book, reader), last).await?;
     Some(through_producers(scope, reader, &missing_inputs))
+}
+
+/// Corrects the results of the recording rule `number` and its inputs up to its evaluation time `last`. Returns whether it had all data.
+pub(crate) async fn correct_results(scope: &Scope, number: usize, last: i64) -> bool {
+    let numbers = [recorders(&scope.board.book, number), vec![number]].concat();
+    Box::pin(correct_rules(scope, numbers, last)).await.is_some_and(|missing_inputs| missing_inputs.is_empty())
 }
 
 /// Describes the past results that a rule reads, while their backlog is arriving. Answers no longer mention the silence then, and the results
@@ -202,7 +218,7 @@ impl RuleRun {
         (read().await, missing)
     }
 
-    /// Corrects the results of a recording rule for these times. Returns the same as [`correct_inputs`].
+    /// Corrects the results of a recording rule for these times. Returns the same as [`correct_rules`].
     async fn correct(&mut self, scope: &Scope, mut times: &[i64]) -> Option<Vec<MissingInput>> {
         if let Some((missing_inputs, _)) =
             self.status.lock().corrections.waiting.clone().filter(|(_, next)| *next > now())
@@ -280,7 +296,7 @@ impl RuleRun {
                 status.corrections.between(previous, previous).filter(|sample| !affected.affects(&sample.labels)),
                 |labels| !affected.affects(labels) && is_own(labels),
             );
-            has_dropped |= status.corrections.set(time, found);
+            has_dropped |= status.corrections.set(time, found, now());
             if !waiting.covers(&unknown) {
                 missing.retain(|input| !missing_inputs.contains(input));
                 missing_inputs.extend(missing);

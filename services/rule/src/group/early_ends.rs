@@ -33,7 +33,8 @@ pub(super) fn has_senders(scope: &Scope) -> bool {
 }
 
 impl RuleRun {
-    fn may_end_early(&self, scope: &Scope) -> bool {
+    /// Returns whether its results can change before the silence of a sender is known.
+    pub(super) fn may_be_early(&self, scope: &Scope) -> bool {
         let group = scope.group();
         // With a longer offset, a silence is known in time.
         group.strategy != Strategy::Warn
@@ -41,20 +42,25 @@ impl RuleRun {
             && Rules::behind(scope, self.number).has_range()
     }
 
-    /// Returns the alerts that the evaluation for the time `t` could end too early.
-    pub(super) fn alerts_to_recheck(&self, scope: &Scope, t: i64) -> Vec<Alert> {
-        let is_recent = now() - t < NOTICED_WITHIN;
-        let applies =
-            is_recent && self.state.alerts().next().is_some() && has_senders(scope) && self.may_end_early(scope);
+    /// Returns the active alerts, if a late sender could end them.
+    pub(super) fn alerts_to_watch(&self, scope: &Scope) -> Vec<Alert> {
+        let applies = self.state.alerts().next().is_some() && has_senders(scope);
         self.state.alerts().filter(|_| applies).cloned().collect()
     }
 
-    /// Remembers those of the [`Self::alerts_to_recheck`] that the evaluation has ended.
-    pub(super) fn note_ends(&mut self, t: i64, mut alerts: Vec<Alert>) {
+    /// Returns those of these alerts that are no longer active.
+    pub(super) fn ended_among(&self, mut alerts: Vec<Alert>) -> Vec<Alert> {
         if !alerts.is_empty() {
             let active = HashSet::<&Labels>::from_iter(self.state.alerts().map(|alert| &alert.labels));
             alerts.retain(|alert| !active.contains(&alert.labels));
-            self.recent_ends.extend((!alerts.is_empty()).then_some((t, alerts)));
+        }
+        alerts
+    }
+
+    /// Remembers the alerts that the evaluation for the time `t` has ended, if that may have been too early.
+    pub(super) fn note_ends(&mut self, scope: &Scope, t: i64, ended: Vec<Alert>) {
+        if !ended.is_empty() && now() - t < NOTICED_WITHIN && self.may_be_early(scope) {
+            self.recent_ends.insert(t, ended);
         }
     }
 
@@ -93,7 +99,7 @@ impl RuleRun {
         let group = scope.group();
         let notifier = &scope.shared.notifier;
         let ended = Vec::from_iter(alerts.iter().filter(|alert| alert.resolved && alert.ends_at == t));
-        if !ended.is_empty() && has_senders(scope) && self.may_end_early(scope) {
+        if !ended.is_empty() && has_senders(scope) && self.may_be_early(scope) {
             let until = group.schedule.next(t + NOTICED_WITHIN - 1) + USUAL_LATENESS;
             for labels in ended.into_iter().filter_map(|alert| notifier.labels(&alert.labels)) {
                 notifier.hold(labels.hash64(), until);
@@ -118,7 +124,7 @@ impl RuleRun {
                 && delivered < alert.resolved_at.map(|end| end - scope.group().query_offset)
         };
         let early = Vec::from_iter(just_resolved(&self.state, scope, t).filter(is_early).cloned());
-        if !early.is_empty() && self.may_end_early(scope) {
+        if !early.is_empty() && self.may_be_early(scope) {
             early.into_iter().for_each(|alert| self.state.reopen(alert));
             let mut status = self.status.lock();
             status.alerts = self.state.alerts().cloned().collect();

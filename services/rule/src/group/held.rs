@@ -6,8 +6,11 @@
 //! For example, an incident of 12:00 is sent at 14:00, and held until 14:06. The ruler is down from 14:02 to 14:03. The next process
 //! repeats the alert until 14:07, also if it has other rules or labels, or if the data are missing again.
 //!
+//! A replica that knows the incident would resolve such an alert again and again. So after an outage, replicas also adopt each other's holds.
+//!
 //! The invariant: some process repeats a late alert for its whole hold.
 
+use super::overlap::shared_progress;
 use super::rule::RuleRun;
 use super::scope::Scope;
 use crate::clock::now;
@@ -17,7 +20,25 @@ use crate::results::holds::Hold;
 use farview_model::Labels;
 use farview_rules::Notification;
 
+/// Time after a lack of data in which a replica may hold late alerts, in ms.
+const WATCHED_FOR: i64 = 2 * 3_600_000;
+
+/// Puts off the ends of the alerts that a replica holds.
+pub(super) async fn adopt_from_replicas(scope: &Scope) {
+    for hold in shared_progress(&scope.shared.history, scope.group()).await.held {
+        scope.shared.notifier.hold(hold.id, hold.until);
+    }
+}
+
 impl RuleRun {
+    /// Returns whether it may send the end of an alert that a replica has sent late.
+    pub(super) fn may_end_held_alert(&self, scope: &Scope) -> bool {
+        scope.shared.history.has_replicas()
+            && self.lacked_data_at.is_some_and(|time| now() - time < WATCHED_FOR)
+            && (self.state.alerts().any(|alert| alert.fired_at.is_some())
+                || self.state.resolved_since(i64::MIN).next().is_some())
+    }
+
     /// Sends alerts, and remembers those that are held.
     pub(super) fn send(&mut self, scope: &Scope, alerts: Vec<Notification>) {
         for (id, alert) in scope.shared.notifier.push(alerts, &self.state.rule().query, scope.resend_period()) {

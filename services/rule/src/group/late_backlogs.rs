@@ -8,7 +8,6 @@
 //!
 //! The invariant: an incident of these times is sent unless `ALERTS` shows that some process has done so.
 
-use super::early_ends::has_senders;
 use super::rule::{EndedPending, MAX_BACKLOG_AGE, RuleRun};
 use super::scope::Scope;
 use crate::book::selector_text;
@@ -42,9 +41,17 @@ impl StoredAlerts {
         labels.without(|name| [METRIC_NAME, ALERT_STATE].contains(&name) || self.added.get(name) == labels.get(name))
     }
 
-    /// Returns whether an alert was firing at the time of its start. Its end is sent in any case, because that pages nobody.
-    pub(super) fn has(&self, alert: &Notification) -> bool {
-        !alert.resolved && self.firing.contains(&(alert.starts_at, self.key(&alert.labels)))
+    /// Returns whether some process has sent this start of an alert, or the alert that has this end.
+    pub(super) fn has(&self, scope: &Scope, alert: &Notification) -> bool {
+        let was_firing = |time| self.firing.contains(&(time, self.key(&alert.labels)));
+        if !alert.resolved {
+            return was_firing(alert.starts_at);
+        }
+        // An end pages nobody, but it would resolve an alert that a replica holds.
+        let notifier = &scope.shared.notifier;
+        scope.shared.history.has_replicas()
+            && was_firing(scope.group().schedule.previous(alert.ends_at))
+            && notifier.labels(&alert.labels).is_none_or(|labels| notifier.held_until(labels.hash64()).is_none())
     }
 }
 
@@ -56,22 +63,22 @@ impl RuleRun {
             || gap.affected.patterns().iter().any(|pattern| &*pattern.source == SOURCE)
     }
 
-    /// Returns the pending alerts, if a sender can be late.
-    pub(super) fn pending_alerts(&self, scope: &Scope) -> Vec<Alert> {
-        let mut pending = self.state.alerts().filter(|alert| alert.state == AlertState::Pending).peekable();
-        if pending.peek().is_some() && has_senders(scope) { pending.cloned().collect() } else { Vec::new() }
-    }
-
-    /// Remembers those of the [`Self::pending_alerts`] that the evaluation for the time `t` has ended.
-    pub(super) fn note_ended_pending(&mut self, scope: &Scope, t: i64, pending: Vec<Alert>) {
+    /// Remembers the pending ones among the alerts that the evaluation for the time `t` has ended.
+    pub(super) fn note_ended_pending(&mut self, scope: &Scope, t: i64, ended: &[Alert]) {
         let EndedPending { alerts, silent_at } = &mut self.ended_pending;
-        if pending.is_empty() && alerts.is_empty() {
+        let had_room = alerts.len() < MAX_ENDED;
+        let pending = ended.iter().filter(|alert| alert.state == AlertState::Pending);
+        alerts.extend(pending.take(MAX_ENDED - alerts.len()).map(|alert| (t, alert.clone())));
+        if alerts.is_empty() {
             return;
         }
-        let active = HashSet::<&Labels>::from_iter(self.state.alerts().map(|alert| &alert.labels));
-        let ended = pending.into_iter().filter(|alert| !active.contains(&alert.labels));
-        alerts.extend(ended.map(|alert| (t, alert)));
-        alerts.truncate(MAX_ENDED);
+        if had_room && alerts.len() == MAX_ENDED {
+            tracing::warn!(
+                group = scope.group().id,
+                rule = self.state.rule().name,
+                "{MAX_ENDED} pending alerts have ended; after a late backlog, further ones begin their time again"
+            );
+        }
         if !scope.shared.client.silent_agents.senders().is_empty() {
             *silent_at = t;
         }
@@ -101,14 +108,27 @@ impl RuleRun {
         }
     }
 
-    /// Returns its stored alerts for consecutive times of a gap, if a late backlog may be its reason. Returns `None` if they cannot be read
-    /// just after a start. If that lasts, an incident may be sent twice.
+    /// Returns whether a replica may have sent the incidents from the time `first` on, before this process has started.
+    async fn may_be_sent_by_replica(&self, scope: &Scope, gap: &Gap, first: i64) -> bool {
+        let rule = self.state.rule();
+        rule.alerting.is_some()
+            && scope.shared.history.has_replicas()
+            && !gap.unseen().is_empty()
+            && self.first_time.is_none_or(|own| first < own)
+            && scope.has_progress(|past| past.has_sent(&rule.name, first)).await
+    }
+
+    /// Returns its stored alerts for consecutive times of a gap, if it cannot know itself which incidents were sent. Returns `None` if those
+    /// of a late backlog cannot be read just after a start. If that lasts, an incident may be sent twice.
     pub(super) async fn stored_alerts(&self, scope: &Scope, gap: &Gap, times: &[i64]) -> Option<StoredAlerts> {
         let shared = &scope.shared;
         let group = scope.group();
-        let Some(first) = times.first().filter(|_| self.is_of_backlog(gap)) else {
+        let is_of_backlog = self.is_of_backlog(gap);
+        if !is_of_backlog && !self.may_be_sent_by_replica(scope, gap, times[0]).await {
             return Some(StoredAlerts::default());
-        };
+        }
+        let times = [&[group.schedule.previous(times[0])], times].concat();
+        let first = times[0];
         let rule = self.state.rule();
         let labels = [(METRIC_NAME, ALERTS), ("alertname", &rule.name), (ALERT_STATE, AlertState::Firing.name())];
         let text = selector_text(&labels.map(|(name, value)| Matcher::equal(name, value)));
@@ -120,7 +140,7 @@ impl RuleRun {
         let mut stored = StoredAlerts { added: added.with(&shared.external), firing: HashSet::new() };
         let answers = shared.client.query_steps(query).await.unwrap_or_default();
         let is_starting = self.first_time.is_none_or(|first| now() - first < MAX_WAIT_FOR_ALERTS);
-        if is_starting && answers.first().is_none_or(|answer| !answer.missing.is_empty()) {
+        if is_of_backlog && is_starting && answers.first().is_none_or(|answer| !answer.missing.is_empty()) {
             return None;
         }
         for (time, answer) in times.iter().zip(answers) {

@@ -91,6 +91,8 @@ pub(crate) struct RuleRun {
     pub(super) sent: SentAlerts,
     /// The alerts that it has sent late, and that must not be resolved yet.
     pub(super) held: HashMap<AlertId, Option<PostedAlert>>,
+    /// The last time at which it has got a gap for missing data, in ms.
+    pub(super) lacked_data_at: Option<i64>,
     /// The results that may be wrong in the last evaluation.
     pub(super) affected: AffectedResults,
     /// The results for which the last query itself lacked data. Gaps of these are not worth a query.
@@ -163,6 +165,7 @@ impl RuleRun {
             gaps: Gaps::default(),
             sent: SentAlerts::default(),
             held: HashMap::new(),
+            lacked_data_at: None,
             affected: AffectedResults::default(),
             affected_by_query: AffectedResults::default(),
             delivered_until: None,
@@ -453,16 +456,16 @@ impl RuleRun {
         );
         let affected = &self.deferred(scope, t, affected);
         let mut with_labels = affected.clone();
-        let active = self.alerts_to_recheck(scope, t);
-        let pending = self.pending_alerts(scope);
+        let active = self.alerts_to_watch(scope);
         let output = match result {
             Ok(samples) => evaluate(&mut self.state, scope, self.number, t, samples, &mut with_labels)
                 .await
                 .map_err(|error| error.to_string()),
             Err(error) => Err(error),
         };
-        self.note_ends(t, active);
-        self.note_ended_pending(scope, t, pending);
+        let ended = self.ended_among(active);
+        self.note_ended_pending(scope, t, &ended);
+        self.note_ends(scope, t, ended);
         if with_labels != *affected {
             self.affected_by_query = self.affected_by_query.union(&with_labels);
             self.delivered_until = None;
@@ -543,7 +546,7 @@ impl RuleRun {
             status.kept = Default::default();
         }
         status.kept.trim(oldest, is_behind, if entry.is_read { 1 } else { scope.board.book.rules.len() });
-        status.corrections.forget_before(t - entry.needed_past - MAX_BACKLOG_AGE - LOOKBACK);
+        status.corrections.forget_if_older(now() - entry.needed_past - MAX_BACKLOG_AGE - LOOKBACK);
         drop(status);
         if !self.awaits_journal() || t > self.last_uncertain(scope) {
             self.queue(scope, t, samples, is_past);
@@ -602,6 +605,9 @@ impl RuleRun {
 
     pub(super) fn add_gap(&mut self, scope: &Scope, gap: Gap) {
         let is_alerting = self.state.rule().alerting.is_some();
+        if !gap.unseen().is_empty() {
+            self.lacked_data_at = Some(now());
+        }
         if !is_alerting || self.memory(scope) > 0 && !gap.is_skipped {
             self.gaps.cover(gap, scope.group().schedule.interval);
         }

@@ -43,6 +43,8 @@ pub(crate) struct Shared {
     pub(crate) fillers: Semaphore,
     /// The newest sample with the progress of any group.
     pub(crate) last_progress: Mutex<Option<(Ticket, Sample)>>,
+    /// The data that stored results lack.
+    pub(crate) abandoned: farview_member::AbandonedList,
 }
 
 impl Shared {
@@ -75,6 +77,11 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
+    pub(crate) fn new(shared: Arc<Shared>, board: Arc<Board>, number: usize) -> Self {
+        let metrics = shared.metrics.group(&board.book.groups[number]);
+        Self { shared, board, number, metrics, overlap: Overlap::default() }
+    }
+
     /// Returns a scope in which the queries of another group can be repeated.
     pub(super) fn of_group(&self, number: usize) -> Self {
         Self {

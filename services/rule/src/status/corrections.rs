@@ -6,6 +6,7 @@ use crate::client::missing_input::MissingInput;
 use farview_model::TimeRange;
 use farview_rules::Sample;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Maximum number of samples of one rule.
 const MAX_SAMPLES: usize = 200_000;
@@ -16,6 +17,10 @@ pub(crate) struct Corrections {
     /// The samples have the labels with which they are stored.
     by_time: BTreeMap<i64, Vec<Sample>>,
     samples: usize,
+    /// The time at which the last samples were added.
+    added_at: i64,
+    /// Held by the task that computes them, so that the readers of a rule do that only once.
+    pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
     /// The time up to which late backlogs were added to `unchecked`.
     pub(crate) backlogs_until: i64,
     /// The times whose stored results may lack a backlog, and have not been computed again.
@@ -32,7 +37,8 @@ impl Corrections {
     }
 
     /// Replaces the corrections of a time. Returns whether it has dropped the oldest ones to make room.
-    pub(crate) fn set(&mut self, t: i64, samples: Vec<Sample>) -> bool {
+    pub(crate) fn set(&mut self, t: i64, samples: Vec<Sample>, now: i64) -> bool {
+        self.added_at = if samples.is_empty() { self.added_at } else { now };
         self.samples += samples.len();
         let replaced = if samples.is_empty() { self.by_time.remove(&t) } else { self.by_time.insert(t, samples) };
         self.samples -= replaced.map_or(0, |samples| samples.len());
@@ -47,9 +53,11 @@ impl Corrections {
         self.by_time.range(first..).take_while(move |(t, _)| **t <= last).flat_map(|(_, samples)| samples)
     }
 
-    pub(crate) fn forget_before(&mut self, oldest: i64) {
-        while let Some(first) = self.by_time.first_entry().filter(|first| *first.key() < oldest) {
-            self.samples -= first.remove().len();
+    /// Forgets all corrections if the last ones were made before a time. After a long outage, readers need those of old times.
+    pub(crate) fn forget_if_older(&mut self, oldest: i64) {
+        if self.added_at < oldest {
+            self.by_time.clear();
+            self.samples = 0;
         }
     }
 }
@@ -63,12 +71,14 @@ mod tests {
     fn a_time_has_only_its_last_corrections_and_the_oldest_times_make_room() {
         let samples = |t, count| vec![Sample::float(Labels::empty(), t, 1.0); count];
         let mut corrections = Corrections::default();
-        assert!(!corrections.set(1, samples(1, MAX_SAMPLES)) && !corrections.set(1, samples(1, 2)));
-        assert!(!corrections.set(2, samples(2, 3)));
+        assert!(!corrections.set(1, samples(1, MAX_SAMPLES), 9) && !corrections.set(1, samples(1, 2), 9));
+        assert!(!corrections.set(2, samples(2, 3), 9));
         assert_eq!(corrections.between(2, 9).count(), 3);
-        assert!(corrections.set(3, samples(3, MAX_SAMPLES - 3)));
+        assert!(corrections.set(3, samples(3, MAX_SAMPLES - 3), 9));
         assert_eq!(corrections.between(0, 2).count(), 3);
-        corrections.forget_before(4);
+        corrections.forget_if_older(9);
+        assert_eq!(corrections.samples, MAX_SAMPLES);
+        corrections.forget_if_older(10);
         assert_eq!(corrections.samples, 0);
     }
 }

@@ -14,6 +14,9 @@ pub const CORRECTIONS: &str = "farview_corrections";
 /// The parameter with a selector for which the query service adds the [unstored results](crate::lists::UNSTORED_RESULTS) of all rulers.
 /// It can be repeated. If there are no such results, the answer is empty and lacks the [`HEADER`].
 pub const OF_RULERS: &str = "farview_unstored[]";
+/// The parameter for which the query service adds the [corrected results](crate::lists::CORRECTED_RESULTS) of other rulers. Its value is a
+/// number by which the asking ruler and its replicas recognise themselves. Without such results, the answer is as for [`OF_RULERS`].
+pub const CORRECTED_FOR: &str = "farview_corrected_for";
 /// The header by which a query service confirms that it has used them.
 pub const HEADER: &str = "x-farview-attached";
 

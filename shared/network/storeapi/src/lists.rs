@@ -1,4 +1,4 @@
-//! The lists of Prometheus' HTTP API for which Thanos has no gRPC API, and one of rulers. Their entries travel as JSON.
+//! The lists of Prometheus' HTTP API for which Thanos has no gRPC API, and those of rulers. Their entries travel as JSON.
 
 use farview_proto::thanos::LabelMatcher;
 
@@ -15,6 +15,8 @@ pub const SCRAPE_POOLS: &str = "scrape_pools";
 pub const TARGET_METADATA: &str = "targets/metadata";
 /// The results of recording rules that are provisional or wait for their destination. Each entry is a text with [series](crate::attached).
 pub const UNSTORED_RESULTS: &str = "unstored results";
+/// The samples that replace stored results of recording rules, in the same format. An entry is `null` while a ruler is computing them.
+pub const CORRECTED_RESULTS: &str = "corrected results";
 
 /// A request for a list.
 #[derive(Clone, prost::Message)]
@@ -34,4 +36,13 @@ pub struct ListRequest {
     /// Maximum number of entries.
     #[prost(uint32, tag = 5)]
     pub limit: u32,
+    /// The first time of [`CORRECTED_RESULTS`], in Unix ms.
+    #[prost(int64, tag = 6)]
+    pub start: i64,
+    /// Their last time.
+    #[prost(int64, tag = 7)]
+    pub end: i64,
+    /// The value of [`CORRECTED_FOR`](crate::attached::CORRECTED_FOR).
+    #[prost(uint64, tag = 8)]
+    pub asker: u64,
 }

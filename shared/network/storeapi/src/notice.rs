@@ -30,6 +30,7 @@ const UNTOLD_SHARDS: &str =
     "Thanos does not announce its shards, so this answer lacks blocks if one of them has no store";
 const ID_PATTERN: &str = "This answer lacks the other blocks unless another store has them";
 const SHARED_JOURNAL: &str = "so that each group serves only its own series";
+const EARLY_RESULTS: &str = "rules without a query_offset were evaluated just before a sender was known to owe samples";
 const LATE_BACKLOG: &str = "may lack these samples, although they are stored";
 /// The info in the answer to the probe of a ruler, if there are senders that can fall silent.
 pub const STEADY_SENDERS: &str = "some scrapes are pushed, so the newest ones may not have arrived";
@@ -304,6 +305,7 @@ pub fn late_backlog(sender: &str, times: TimeRange, arrived: i64) -> Notice {
     let [from, until] = [times.mint, times.maxt].map(rfc3339);
     let event = match SenderInfo::address_in(sender) {
         Some(address) => format!("the endpoint {address} has returned with samples after it was declared gone"),
+        None if SenderInfo::names_early_results(sender) => EARLY_RESULTS.to_owned(),
         None => format!("the sender {sender} has delivered a backlog after its newer samples"),
     };
     let text = format!("{event}; recorded series and alerts between {from} and {until} {LATE_BACKLOG}");
@@ -358,6 +360,11 @@ fn parse_cause(text: &str, now: i64) -> Cause {
     } else {
         Cause::Other
     }
+}
+
+/// Returns whether a [`late_backlog`] is about an entry of [`SenderInfo::EARLY_RESULTS`].
+pub fn quotes_early_results(text: &str) -> bool {
+    text.contains(EARLY_RESULTS)
 }
 
 /// Returns the times of a [`late_backlog`]. Their end stands for its arrival, which the text does not have.

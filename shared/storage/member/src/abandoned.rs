@@ -24,13 +24,18 @@ pub struct AbandonedList {
 impl AbandonedList {
     /// Adds the entries of a query service at a time in Unix ms, and returns all entries.
     pub fn exchange(&self, new: Vec<FarviewAbandoned>, now: i64) -> Vec<Abandoned> {
+        self.add(new.into_iter().map(Abandoned::from_proto), now);
+        self.entries.lock().clone()
+    }
+
+    /// Adds entries at a time in Unix ms.
+    pub fn add(&self, new: impl IntoIterator<Item = Abandoned>, now: i64) {
         let mut entries = self.entries.lock();
         let before = entries.clone();
-        Abandoned::merge(&mut entries, new.into_iter().map(Abandoned::from_proto), now);
+        Abandoned::merge(&mut entries, new, now);
         if *entries != before {
             self.changed.notify_one();
         }
-        entries.clone()
     }
 
     /// Reads the entries from the folder of the journal, and stores each change. Does not return.

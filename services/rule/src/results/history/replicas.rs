@@ -7,6 +7,11 @@ use farview_rules::{AffectedResults, Sample};
 use std::sync::Arc;
 
 impl History {
+    /// Returns whether rulers with other values of its replica labels may evaluate the same groups.
+    pub(crate) fn has_replicas(&self) -> bool {
+        !self.is_divided && !self.replica_labels.is_empty()
+    }
+
     /// Returns a reader for the series of this ruler and of all its replicas.
     pub(crate) fn of_replicas(&self) -> Self {
         self.with_labels(self.external.clone(), [&self.ignored[..], &self.replica_labels].concat())

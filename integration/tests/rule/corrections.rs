@@ -1,0 +1,139 @@
+//! Tests how rulers correct results that they have stored without late samples, and how replicas treat each other's late alerts.
+
+use super::bucket::{push, scrapes};
+use super::silent_agents::series;
+use super::{addresses, arrival, now, rule_arguments, start};
+use farview_integration::Farview;
+use farview_integration::alerts::{Inbox, Received};
+use farview_integration::process::Answer;
+use std::net::SocketAddr;
+use std::path::Path;
+
+/// Starts a ruler in a folder of its own.
+async fn ruler(dir: &Path, (name, label): (&str, &str), rules: &str, query: SocketAddr, inbox: &Inbox) -> Farview {
+    let dir = dir.join(name);
+    std::fs::create_dir(&dir).unwrap();
+    let mut flags = rule_arguments(&dir, rules, inbox);
+    flags.extend([format!("--query={query}"), format!("--data-dir={}/data", dir.display())]);
+    flags.extend([format!("--label={label}=\"{name}\""), "--alert.label-drop=replica".to_owned()]);
+    flags.push(format!("--objstore.config={}", farview_integration::blocks::folder_bucket(&dir.join("bucket"))));
+    start(&dir, "rule", addresses(), &flags).await
+}
+
+async fn query_service(dir: &Path, own: (SocketAddr, SocketAddr), endpoints: &[&Farview]) -> Farview {
+    let mut flags = Vec::from_iter(endpoints.iter().map(|one| format!("--endpoint={}", one.grpc)));
+    flags.push("--query.replica-label=replica".to_owned());
+    start(dir, "query", own, &flags).await
+}
+
+fn ones(first: i64, last: i64) -> impl Iterator<Item = (i64, f64)> {
+    scrapes(first, last).into_iter().map(|time| (time, 1.0))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_in_another_ruler_gets_the_incident_of_a_late_backlog() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let (receiver, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    // The rulers reach this time in 15 to 30 seconds.
+    let end = (now() - 150_000) / 15_000 * 15_000;
+    let last = end + 9 * 60_000;
+    let first = end - 20 * 60_000;
+    push(&url, &[series("", "up", "cut-off", ones(first, end)), series("", "up", "healthy", ones(first, last))]).await;
+    let of_query = addresses();
+    let group = |rules: &str| format!("groups: [{{name: a, query_offset: 3m, rules: [{rules}]}}]");
+    let records = group("{record: 'instance:failed', expr: 'max by (cluster, instance) (failed or 0 * up)'}");
+    let sums = group("{record: failures, expr: 'sum by (cluster) (instance:failed)'}");
+    let alerts = group("{alert: Failed, expr: 'max_over_time(failures[5s]) > 0'}");
+    let rulers = [
+        ruler(dir, ("records", "ruler"), &records, of_query.0, &inbox).await,
+        ruler(dir, ("sums", "ruler"), &sums, of_query.0, &inbox).await,
+        ruler(dir, ("alerts", "ruler"), &alerts, of_query.0, &inbox).await,
+    ];
+    let query = query_service(dir, of_query, &[&receiver, &rulers[0], &rulers[1], &rulers[2]]).await;
+    for seconds in [0, 20] {
+        let has_passed = format!("timestamp(failures) > {}", end / 1_000 + seconds);
+        query.until(&has_passed, &[], "results without the agent", |answer| !answer.vector().is_empty()).await.unwrap();
+    }
+    let failed = ones(end + 5_000, last).map(|(time, _)| (time, f64::from(time == end + 5_000)));
+    push(&url, &[series("", "up", "cut-off", ones(end + 5_000, last)), series("", "failed", "cut-off", failed)]).await;
+    let alert = arrival(&inbox, "Failed", 0, Received::is_firing).await;
+    assert!((5_000..10_000).contains(&(alert.starts_at - 180_000 - end)), "{alert:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn results_from_just_before_an_outage_was_known_are_corrected_and_keep_an_info() {
+    const RULES: &str = "groups: [{name: a, rules: [
+        {record: 'cluster:seen', expr: 'count by (cluster) (present_over_time(up[8s])) or 0 * count by (cluster) (up)'},
+        {alert: Steady, expr: 'min_over_time(cluster:seen[40s]) > 0 and on () vector(time()) > START < END'}]}]";
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let (receiver, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    let end = (now() + 15_000) / 5_000 * 5_000;
+    push(&url, &[series("a", "up", "a", ones(end - 20 * 60_000, end))]).await;
+    // Only the times in the gap can begin the alert. Their range has the results from before that.
+    let rules = RULES.replace("START", &(end / 1_000 + 36).to_string()).replace("END", &(end / 1_000 + 45).to_string());
+    let of_query = addresses();
+    let mut ruler = ruler(dir, ("only", "ruler"), &rules, of_query.0, &inbox).await;
+    let mut query = query_service(dir, of_query, &[&receiver, &ruler]).await;
+    let lowest = "min_over_time(cluster:seen[1h]) == 0";
+    query.until(lowest, &[], "a wrong result", |answer| !answer.vector().is_empty()).await.unwrap();
+    for seconds in [45, 85] {
+        farview_testkit::until("the outage lasts", async || now() > end + seconds * 1_000).await;
+    }
+    assert!(inbox.named("Steady").is_empty());
+    push(&url, &[series("a", "up", "a", ones(end + 5_000, end + 9 * 60_000))]).await;
+    arrival(&inbox, "Steady", 0, Received::is_firing).await;
+    let has_info = |answer: &Answer| answer.infos().concat().contains("without a query_offset");
+    query.until(lowest, &[], "the info", has_info).await.unwrap();
+    assert!(!has_info(&query.query("cluster:seen[10s]", &[]).await.unwrap()));
+
+    // The ruler stores the times.
+    let object = dir.join("only/bucket/farview/journal/rule/declared-gone.json");
+    farview_testkit::until("the times are stored", async || object.exists()).await;
+    for service in [&mut ruler, &mut query] {
+        service.kill().await.unwrap();
+        service.restart().unwrap();
+        service.ready().await.unwrap();
+    }
+    query.until("cluster:seen[1h]", &[], "the info after a restart", has_info).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_does_not_resolve_an_alert_that_another_one_holds() {
+    const RULES: &str = "groups: [{name: a, query_offset: 3m, rules: [{alert: Failed, expr: 'failed > 0'}]}]";
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let (receiver, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    let end = (now() - 150_000) / 15_000 * 15_000;
+    let last = end + 9 * 60_000;
+    let first = end - 20 * 60_000;
+    push(&url, &[series("", "up", "cut-off", ones(first, end)), series("", "up", "healthy", ones(first, last))]).await;
+    let of_query = addresses();
+    let early = ruler(dir, ("a", "replica"), RULES, of_query.0, &inbox).await;
+    let late = ruler(dir, ("b", "replica"), RULES, of_query.0, &inbox).await;
+    let query = query_service(dir, of_query, &[&receiver, &early, &late]).await;
+    // An incident is held for minutes if it is over 30 seconds late.
+    for seconds in [0, 40] {
+        let has_passed = format!("farview_rule_evaluated_timestamp_seconds > {}", end / 1_000 + 180 + seconds);
+        query.until(&has_passed, &[], "evaluations", |answer| !answer.vector().is_empty()).await.unwrap();
+    }
+    // One replica evaluates the backlog only after the other one has sent and stored its incident.
+    late.signal("STOP").await.unwrap();
+    let failed = ones(end + 5_000, last).map(|(time, _)| (time, f64::from(time == end + 5_000)));
+    push(&url, &[series("", "up", "cut-off", ones(end + 5_000, last)), series("", "failed", "cut-off", failed)]).await;
+    arrival(&inbox, "Failed", 0, Received::is_firing).await;
+    query
+        .until("ALERTS[1h]", &[], "the stored alert", |answer| answer.json.to_string().contains("Failed"))
+        .await
+        .unwrap();
+    late.signal("CONT").await.unwrap();
+    // The holder repeats it every 30 seconds.
+    for _ in 0..2 {
+        arrival(&inbox, "Failed", now() + 5_000, Received::is_firing).await;
+    }
+    assert!(inbox.named("Failed").iter().all(Received::is_firing), "{:#?}", inbox.named("Failed"));
+}

@@ -1,0 +1,49 @@
+//! Corrects the results that a recording rule has stored before the silence of a sender was known.
+//!
+//! Without a `query_offset`, a rate falls as soon as a scrape is overdue. The gap of the rule begins only when answers mention the silence.
+//! So when the sender has delivered, the ruler [corrects](super::corrections) the times just before that gap.
+//!
+//! For example, the last scrape of `west` is that of 12:00:00. The result of 12:00:20 is 0.75, and the gap begins at 12:00:30. When `west` has
+//! returned, rules read 1 for 12:00:20. Other queries get the stored value, with an info.
+//!
+//! The invariant: a result that an outage has made wrong is corrected for its readers, and announced. A short delay is normal, so it gets no info.
+
+use super::corrections::correct_results;
+use super::rule::RuleRun;
+use super::scope::Scope;
+use super::unanswered::NOTICED_WITHIN;
+use crate::clock::now;
+use farview_model::TimeRange;
+use farview_rules::Pattern;
+use farview_storeapi::{Abandoned, SenderInfo, notice};
+use tokio::time::timeout;
+
+/// Minimum time from the first evaluation without a sender to its return, from which that is an outage. In ms.
+const MIN_OUTAGE: i64 = 45_000;
+
+impl RuleRun {
+    /// Corrects the results before the time `first`, from which on the `returned` sources were missing.
+    pub(super) async fn correct_early_results(&self, scope: &Scope, first: i64, returned: Vec<Pattern>) {
+        let group = scope.group();
+        let is_sender = |pattern: &Pattern| pattern.source.starts_with(SenderInfo::COMPONENT);
+        let senders = Vec::from_iter(returned.into_iter().filter(is_sender));
+        if senders.is_empty() || self.state.rule().alerting.is_some() || !self.may_be_early(scope) {
+            return;
+        }
+        let last = group.schedule.previous(first);
+        let times = TimeRange::new(last - NOTICED_WITHIN + group.query_offset, last);
+        self.status.lock().corrections.add_unchecked(times);
+        let is_checked = timeout(scope.time_for_second_query(), correct_results(scope, self.number, last)).await;
+        for sender in senders.iter().filter(|_| now() - first >= MIN_OUTAGE) {
+            let status = self.status.lock();
+            let wrong = status.corrections.between(times.mint, last).filter(|sample| sender.matches(&sample.labels));
+            let wrong = wrong.map(|sample| TimeRange::new(sample.t - 1, sample.t)).reduce(TimeRange::union);
+            let unknown = TimeRange::new(times.mint - group.query_offset, last - group.query_offset);
+            let Some(wrong) = (if is_checked == Ok(true) { wrong } else { Some(unknown) }) else { continue };
+            let entry = Abandoned::of_early_results(&sender.labels, wrong);
+            let text = notice::late_backlog(&entry.address, wrong, wrong.maxt).text;
+            tracing::warn!(group = group.id, rule = self.state.rule().name, source = &*sender.source, "{text}");
+            scope.shared.abandoned.add([entry], now());
+        }
+    }
+}
