@@ -92,6 +92,10 @@ fn counter(all: &Aggregated, remainder: Remainder<'_>, range: TimeRange) -> Resu
         && let Some(previous) = before.histograms.pop()
     {
         let edges = of_histograms(range.mint)?;
+        // A deleted sample that is far too low must not be the first value.
+        let is_too_low = |average: f64| average - previous.count > 4.0 * (totals.histograms[0].count - average);
+        let average = edges::of_histograms(all, range.mint)?.map(|edges| edges.first);
+        let previous = average.filter(|average| is_too_low(average.count)).unwrap_or(previous);
         begin((&mut totals.histogram_timestamps, &mut totals.histograms), start, edges, previous);
     }
     if let Some(t) = totals.timestamps.last().copied().filter(|_| !has_end) {

@@ -76,12 +76,15 @@ pub(super) fn hides_reset(all: &Aggregated, deleted: &TimeSet) -> Result<bool, C
         let Some(total) = totals.histograms.get(at).map(|total| total.count) else { break };
         let average = sum.count / count;
         let least = std::mem::replace(&mut previous, total) - average - total * ROUNDING;
+        let most = total - average;
+        // If the last deleted sample is too low, the way back to the right value looks like growth within this window.
+        let has_grown = least > added.1 || most > added.1 + average / 2.0;
         if deleted.contains(*time) {
             is_after_deletion = true;
-        } else if std::mem::take(&mut is_after_deletion) && least > added.1 {
+        } else if std::mem::take(&mut is_after_deletion) && has_grown {
             return Ok(true);
         } else {
-            added = (least, total - average);
+            added = (least, most);
         }
     }
     // The next chunk begins with a raw value.
