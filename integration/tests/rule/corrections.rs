@@ -2,7 +2,7 @@
 
 use super::bucket::{push, scrapes};
 use super::silent_agents::series;
-use super::{addresses, arrival, now, rule_arguments, start};
+use super::{addresses, arrival, now, rule_arguments, shown_rule, start};
 use farview_integration::Farview;
 use farview_integration::alerts::{Inbox, Received};
 use farview_integration::process::Answer;
@@ -66,18 +66,25 @@ async fn an_alert_in_another_ruler_gets_the_incident_of_a_late_backlog() {
 async fn results_from_just_before_an_outage_was_known_are_corrected_and_keep_an_info() {
     const RULES: &str = "groups: [{name: a, rules: [
         {record: 'cluster:seen', expr: 'count by (cluster) (present_over_time(up[8s])) or 0 * count by (cluster) (up)'},
-        {alert: Steady, expr: 'min_over_time(cluster:seen[40s]) > 0 and on () vector(time()) > START < END'}]}]";
+        {alert: Steady, expr: 'min_over_time(cluster:seen[40s]) > 0 and on () vector(time()) > START < END'},
+        {alert: Pending, expr: 'present_over_time(up[8s])', for: 1h},
+        {alert: Low, expr: 'min_over_time(cluster:seen[1h]) == 0'}]}]";
+    const READER: &str = "groups: [{name: b, rules: [{alert: Seen, expr: 'cluster:seen > 0'}]}]";
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let inbox = Inbox::start(None).await.unwrap();
     let (receiver, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
-    let end = (now() + 15_000) / 5_000 * 5_000;
+    let end = (now() + 25_000) / 5_000 * 5_000;
     push(&url, &[series("a", "up", "a", ones(end - 20 * 60_000, end))]).await;
     // Only the times in the gap can begin the alert. Their range has the results from before that.
     let rules = RULES.replace("START", &(end / 1_000 + 36).to_string()).replace("END", &(end / 1_000 + 45).to_string());
     let of_query = addresses();
+    let reader = ruler(dir, ("reader", "ruler"), READER, of_query.0, &inbox).await;
     let mut ruler = ruler(dir, ("only", "ruler"), &rules, of_query.0, &inbox).await;
-    let mut query = query_service(dir, of_query, &[&receiver, &ruler]).await;
+    let mut query = query_service(dir, of_query, &[&receiver, &ruler, &reader]).await;
+    let start_of_pending = async |ruler: &Farview| shown_rule(ruler, "Pending").await["alerts"][0]["activeAt"].clone();
+    farview_testkit::until("an alert is pending", async || start_of_pending(&ruler).await.is_string()).await;
+    let began = start_of_pending(&ruler).await;
     let lowest = "min_over_time(cluster:seen[1h]) == 0";
     query.until(lowest, &[], "a wrong result", |answer| !answer.vector().is_empty()).await.unwrap();
     for seconds in [45, 85] {
@@ -88,7 +95,12 @@ async fn results_from_just_before_an_outage_was_known_are_corrected_and_keep_an_
     arrival(&inbox, "Steady", 0, Received::is_firing).await;
     let has_info = |answer: &Answer| answer.infos().concat().contains("without a query_offset");
     query.until(lowest, &[], "the info", has_info).await.unwrap();
-    assert!(!has_info(&query.query("cluster:seen[10s]", &[]).await.unwrap()));
+    assert_eq!(start_of_pending(&ruler).await, began);
+    arrival(&inbox, "Seen", now(), Received::is_firing).await;
+    assert!(inbox.named("Seen").iter().all(Received::is_firing), "{:#?}", inbox.named("Seen"));
+    let is_corrected = async || shown_rule(&ruler, "Low").await["state"] == "inactive";
+    farview_testkit::until("the false alert has ended", is_corrected).await;
+    query.until("cluster:seen[5s]", &[], "later results without the info", |answer| !has_info(answer)).await.unwrap();
 
     // The ruler stores the times.
     let object = dir.join("only/bucket/farview/journal/rule/declared-gone.json");
@@ -99,6 +111,10 @@ async fn results_from_just_before_an_outage_was_known_are_corrected_and_keep_an_
         service.ready().await.unwrap();
     }
     query.until("cluster:seen[1h]", &[], "the info after a restart", has_info).await.unwrap();
+    // The next process corrects the results again.
+    let is_evaluated = async || shown_rule(&ruler, "Low").await["health"] == "ok";
+    farview_testkit::until("the rule has all data", is_evaluated).await;
+    assert_eq!(shown_rule(&ruler, "Low").await["state"], "inactive");
 }
 
 #[tokio::test(flavor = "multi_thread")]

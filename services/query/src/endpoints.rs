@@ -481,6 +481,7 @@ impl Endpoints {
         hints.extend(ledger.shards_hint(criteria, farview_host::now()));
         hints.extend(ledger.second_addresses(criteria).iter().map(|address| notice::second_address(address)));
         hints.extend(ledger.senders_hint(criteria));
+        hints.extend(ledger.results_hint(criteria));
         let unserved_times = ledger.unserved_times(criteria, |labels| self.keeps(labels), farview_host::now());
         // While a receiver is away, it is unknown how far the senders have got.
         let has_receivers = missing.iter().all(|one| one.replica_answers || Role::of(&one.component) != Role::Receive);

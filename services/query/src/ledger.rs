@@ -6,7 +6,7 @@
 //! records and declarations (`exchange`). `coverage` compares the records with the endpoints that a request can use.
 //! `senders` does the same for those who push samples to receivers, and `rulers` for the results of rules. `takeover` follows data from Thanos to
 //! Farview and back, and `unseen` finds the receivers and rulers that only the bucket tells of. `partitions` and `hash_shards` do that for stores.
-//! `empty_volumes` keeps the samples missing that a receiver of Thanos has lost.
+//! `empty_volumes` keeps the samples missing that a receiver of Thanos has lost, and `stored_volumes` does that beyond a restart.
 //! `late_backlogs` names the results of rules that were stored before a sender had delivered, and `returns` does that for data that were declared gone.
 //!
 //! The ledger does no I/O and reads no clock, so that simulations can use it.
@@ -29,6 +29,7 @@ mod record;
 mod returns;
 mod rulers;
 mod senders;
+mod stored_volumes;
 mod succession;
 mod takeover;
 #[cfg(test)]
@@ -44,7 +45,7 @@ use exchange::Declaration;
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{EndpointInfo, Notice, TsdbInfo};
 use record::{Record, State};
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -138,6 +139,8 @@ pub struct Ledger {
     absent: Vec<Record>,
     declarations: Vec<Declaration>,
     abandoned: Vec<farview_storeapi::Abandoned>,
+    /// The volumes of Thanos that had a record at the last observation.
+    recorded_volumes: BTreeSet<stored_volumes::VolumeKey>,
     /// By their names.
     senders: BTreeMap<String, senders::Sender>,
     /// The senders whose backlogs came too late for rules, as the receivers announce them.
@@ -179,6 +182,7 @@ impl Ledger {
             absent,
             declarations,
             abandoned: Vec::new(),
+            recorded_volumes: BTreeSet::new(),
             senders: BTreeMap::new(),
             late_backlogs: Vec::new(),
             derived_results: BTreeMap::new(),
@@ -212,8 +216,8 @@ impl Ledger {
         }
         self.record(names, now);
         self.expect_damaged();
-        self.expect_stored_losses();
         self.expect_unseen(now);
+        self.store_volumes(now);
         self.unserved_times = self.find_unserved_times(now);
         self.unseen_shards = self.find_unseen_shards();
         self.shards_hint = self.find_shards_hint();

@@ -89,8 +89,8 @@ impl GroupEntry {
 pub(crate) struct Selector {
     /// The result of [`selector_text`].
     pub(crate) text: String,
-    /// Whether it selects a single metric.
-    pub(crate) has_name: bool,
+    /// Its metric, if it selects a single one.
+    pub(crate) metric: Option<String>,
     /// Whether it reads earlier samples than the last one, through a range or an offset.
     pub(crate) reads_past: bool,
     /// Its metric, if this ruler records that.
@@ -265,7 +265,7 @@ impl Book {
                 let recorded = metric.filter(|name| recorders.contains_key(name));
                 entry.selectors.push(Selector {
                     text: selector_text(&selector.matchers),
-                    has_name: metric.is_some(),
+                    metric: metric.map(str::to_owned),
                     reads_past: reach > 0,
                     recorded: recorded.map(str::to_owned),
                 });

@@ -118,8 +118,8 @@ pub(crate) struct Answer {
     pub(crate) silent_agents: Vec<MissingInput>,
     /// The times from the last scrape before a late backlog until its arrival, in ms.
     pub(crate) late_backlog: Option<TimeRange>,
-    /// The end of the last times whose recorded series may be wrong for that reason, or as [early results](SenderInfo::EARLY_RESULTS).
-    pub(crate) wrong_until: Option<i64>,
+    /// The times of [early results](SenderInfo::EARLY_RESULTS), in ms.
+    pub(crate) early_results: Option<TimeRange>,
     /// The other warnings and infos.
     pub(crate) notes: Vec<String>,
     pub(crate) is_from_farview: bool,
@@ -163,10 +163,9 @@ impl Answer {
         }
         if let Cause::LateBacklog(arrived) = notice.cause {
             let times = TimeRange::new(notice.times.mint, arrived);
-            self.wrong_until = self.wrong_until.max(Some(arrived));
-            if !notice::quotes_early_results(&text) {
-                self.late_backlog = Some(self.late_backlog.map_or(times, |known| known.union(times)));
-            }
+            let known =
+                if notice::quotes_early_results(&text) { &mut self.early_results } else { &mut self.late_backlog };
+            *known = Some(known.map_or(times, |known| known.union(times)));
         }
         self.notes.push(text);
         if matches!(&notice.cause, Cause::Missing(data) if data.component == SenderInfo::COMPONENT) {
@@ -305,6 +304,7 @@ impl Client {
         answer.missing.retain(|input| !input.is_of_replica(&self.ruler) && !is_own(input));
         self.silent_agents.add(std::mem::take(&mut answer.silent_agents));
         answer.late_backlog.into_iter().for_each(|times| self.late_backlogs.add(times, crate::clock::now()));
+        answer.early_results.into_iter().for_each(|times| self.late_backlogs.add_early(times));
         self.late_backlogs.has_answer.notify_one();
         if let Some(text) = answer.expiry().filter(|_| query.kind != "restore") {
             if self.expiry_notice().is_none() {
@@ -317,7 +317,8 @@ impl Client {
 
     /// Repeats a query if other rulers may have corrections of the recorded series in its answer.
     async fn with_corrections_of_others(&self, mut answer: Answer, query: Query<'_>) -> Result<Answer, Failure> {
-        let is_recent = answer.wrong_until.is_some_and(|time| crate::clock::now() - time < MAX_CORRECTED_AGE);
+        let mut wrong = answer.late_backlog.iter().chain(&answer.early_results);
+        let is_recent = wrong.any(|times| crate::clock::now() - times.maxt < MAX_CORRECTED_AGE);
         if !is_recent || ["probe", "restore"].contains(&query.kind) || self.http.is_empty() && self.local.is_none() {
             return Ok(answer);
         }

@@ -10,6 +10,12 @@ use farview_model::ErrorKind;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Maximum time for which a declaration waits until a receiver or ruler has it, and the interval at which it checks that.
+const MAX_WAIT: Duration = Duration::from_secs(8);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns an entry for each address in `missing`.
 pub(super) fn list(api: &Api, missing: &[Missing]) -> Vec<Json> {
@@ -43,7 +49,14 @@ pub(super) async fn gone(State(api): State<Arc<Api>>, params: Params) -> Result<
     })?;
     tracing::info!(address, by = params.asker(&api.settings), "endpoint declared gone for good");
     let mut answer = json!({ "gone": address });
-    if api.endpoints.ledger().lacks_members(farview_host::now()) {
+    // The entries travel with the next request for the announcement of each member.
+    drop(api.endpoints.current_ledger());
+    let deadline = Instant::now() + MAX_WAIT;
+    while api.endpoints.ledger().has_unstored_abandoned() && Instant::now() < deadline {
+        sleep(CHECK_INTERVAL).await;
+    }
+    let ledger = api.endpoints.ledger();
+    if ledger.lacks_members(farview_host::now()) || ledger.has_unstored_abandoned() {
         let text = "no receiver or ruler is available to store the declaration; keep a query service running until one returns";
         tracing::warn!(address, "{text}");
         answer["warning"] = text.into();

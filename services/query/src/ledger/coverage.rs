@@ -259,7 +259,7 @@ fn describe(record: &Record, labels: Labels, gaps: Vec<TimeRange>) -> Missing {
         since: record.last_seen,
         problem: match record.state {
             _ if record.is_damaged() => "some samples on this volume of Thanos cannot be taken over (see the log of its pod; to give them up, declare it gone and delete its object in farview/flushed/)".to_owned(),
-            _ if record.is_lost_volume() => "this receiver of Thanos has returned without its earlier samples (restore its volume, or declare this address gone)".to_owned(),
+            _ if record.is_lost_volume() => "no receiver has this volume of Thanos (restore it, or declare this address gone)".to_owned(),
             _ if record.is_journal() => format!(
                 "no store has the last samples of this journal (if that lasts, start `farview {}` on the bucket, and send it POST /-/flush)",
                 record.component

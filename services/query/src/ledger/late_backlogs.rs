@@ -14,7 +14,8 @@
 
 use super::rulers::ALERTS;
 use super::{EndpointCriteria, Ledger};
-use farview_model::{Labels, METRIC_NAME, TimeRange, TimeSet};
+use farview_facts::ruler::PROBE_METRIC;
+use farview_model::{Labels, METRIC_NAME, TimeRange, TimeSet, metric_of};
 use farview_storeapi::{EndpointInfo, Notice, Role, SenderInfo, notice};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -157,6 +158,24 @@ impl Ledger {
             .chain(early)
             .map(|(name, (times, arrived))| notice::late_backlog(&name, times, arrived))
             .collect()
+    }
+
+    /// Tells a ruler the recorded metrics without a colon in their name, if the request is its probe.
+    pub(crate) fn results_hint(&self, criteria: &EndpointCriteria<'_>) -> Option<Notice> {
+        if metric_of(criteria.matchers) != Some(PROBE_METRIC) || self.tenant_label.is_some() {
+            return None;
+        }
+        let inputs = self.records().flat_map(|record| &record.rules).flat_map(|rules| rules.inputs.keys());
+        let names = inputs.map(|(result, _)| result.as_str()).filter(|name| *name != ALERTS && !name.contains(':'));
+        let names = Vec::from_iter(BTreeSet::from_iter(names));
+        (!names.is_empty()).then(|| notice::recorded_metrics(&names))
+    }
+
+    /// Reports whether a request selects results that may be derived from a sender with these labels, although it does not match them.
+    pub(super) fn selects_results_of(&self, labels: &Labels, criteria: &EndpointCriteria<'_>) -> bool {
+        !criteria.may_match(labels)
+            && self.may_select_results(criteria)
+            && self.may_depend_on(&SenderInfo { labels: labels.clone(), ..SenderInfo::default() }, criteria)
     }
 
     fn rule_names(&self) -> impl Iterator<Item = &str> {

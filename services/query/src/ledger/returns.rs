@@ -14,7 +14,7 @@ use super::record::{CLOCK_TOLERANCE, Record, is_open};
 use super::{Api, EndpointCriteria, Ledger, Missing, NOTICE_TIME, elapsed, without};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
-use farview_storeapi::{Abandoned, Role, SenderInfo};
+use farview_storeapi::{Abandoned, EndpointInfo, Role, SenderInfo};
 use std::time::SystemTime;
 
 impl Ledger {
@@ -57,6 +57,13 @@ impl Ledger {
             |record: &Record| matches!(record.role(), Role::Receive | Role::Rule) && record.shards.is_some();
         !self.present.values().any(|(record, _)| is_member(record))
             && self.absent.iter().any(|record| is_member(record) && self.is_expected(record, now))
+    }
+
+    /// Returns whether receivers or rulers are available, and none of them has all entries.
+    pub(crate) fn has_unstored_abandoned(&self) -> bool {
+        let is_member = |info: &EndpointInfo| info.role().has_journal() && info.shards.is_some();
+        let mut members = self.present.iter().filter(|(_, (_, info))| is_member(info)).peekable();
+        members.peek().is_some() && members.all(|(address, _)| !self.unstored_abandoned(address).is_empty())
     }
 
     /// Returns the entries that the endpoint at an address lacks. A query service needs only those whose return it may notice.

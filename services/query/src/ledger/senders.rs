@@ -283,7 +283,12 @@ impl Ledger {
     pub(crate) fn late_senders(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Vec<Missing> {
         let now = unix_millis(now);
         let mut all = self.senders_with(criteria, now, |sender, gone| sender.behind(gone, now));
-        let of_twins = self.senders_with(criteria, now, |sender, gone| sender.unanswered(gone, now));
+        let mut of_twins = self.senders_with(criteria, now, |sender, gone| sender.unanswered(gone, now));
+        // Rules go on without a silent agent, and their results can have other labels. Tenants must not learn of each other's senders.
+        let any_labels = EndpointCriteria { matchers: &[], ..*criteria };
+        let others = self.senders_with(&any_labels, now, |sender, gone| sender.unanswered(gone, now)).into_iter();
+        of_twins
+            .extend(others.filter(|one| self.tenant_label.is_none() && self.selects_results_of(&one.labels, criteria)));
         all.extend(of_twins.into_iter().map(|missing| Missing { replica_answers: true, ..missing }));
         all
     }

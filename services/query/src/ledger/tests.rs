@@ -644,6 +644,42 @@ fn a_lost_volume_of_thanos_outlasts_all_query_services() {
 }
 
 #[test]
+fn each_volume_of_thanos_that_was_away_is_missing_after_a_restart_until_it_is_back() {
+    let thanos = |mint| Member::up("old", Arc::new(info("receive", &["edge/0"], mint, i64::MAX)));
+    let restarted = |stored: &Service, mint| {
+        let ruler = EndpointInfo { abandoned: stored.ledger.abandoned().to_vec(), ..info("rule", &[], 0, -1) };
+        let mut service = Service::start(Vec::new(), stored.now);
+        service.set("rulers", [up("r", ruler)]).set("ring", [thanos(mint)]);
+        service
+    };
+    // The service restarts while the receiver is away.
+    let mut first = Service::new();
+    first.set("ring", [thanos(START - DAY)]).set("ring", [down("old")]).wait(MINUTE);
+    assert_eq!(restarted(&first, START - DAY).named(), NOTHING);
+    let mut second = restarted(&first, START - 1_000);
+    assert_eq!(second.between(START - HOUR, START - MINUTE), ["lost-volume-old"]);
+    // It loses the next volume too.
+    second.wait(10 * MINUTE).set("ring", [down("old")]);
+    let third = restarted(&second, START + 11 * MINUTE);
+    for time in [START - HOUR, START + 5 * MINUTE] {
+        assert_eq!(third.between(time, time), ["lost-volume-old"]);
+    }
+}
+
+#[test]
+fn a_receiver_that_only_its_blocks_have_told_of_can_return_with_an_empty_volume() {
+    let thanos = |address, set, mint| Member::up(address, Arc::new(info("receive", &[set], mint, i64::MAX)));
+    for (start, missing) in [(START - DAY, NOTHING.to_vec()), (START, vec!["lost-volume-1"])] {
+        let mut service = Service::new();
+        service.set("stores", [store("s", &["edge/0", "edge/1"], "blocks")]);
+        service.set("ring", [thanos("a", "edge/0", START - DAY)]);
+        assert_eq!(service.between(START - HOUR, START - MINUTE), ["1"]);
+        service.set("ring", [thanos("a", "edge/0", START - DAY), thanos("b", "edge/1", start)]).wait(MINUTE);
+        assert_eq!(service.between(START - HOUR, START - MINUTE), missing);
+    }
+}
+
+#[test]
 fn a_receiver_of_thanos_without_samples_is_replaced_at_once() {
     let thanos = |set, mint| info("receive", &[set], mint, i64::MAX);
     let shards = Some(ShardsInfo { group: "journal".to_owned(), slots: Slots::ALL, ..ShardsInfo::default() });

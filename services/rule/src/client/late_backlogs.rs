@@ -3,9 +3,10 @@
 use super::{Answer, Client, Failure, Query};
 use crate::clock::now;
 use farview_facts::ruler::PROBE_METRIC;
-use farview_model::TimeRange;
+use farview_model::{TimeRange, TimeSet};
 use farview_storeapi::notice;
 use parking_lot::Mutex;
+use std::collections::HashSet;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -39,6 +40,10 @@ struct State {
     news: Vec<News>,
     /// Whether some sender pushes scrapes steadily.
     has_senders: bool,
+    /// The recorded metrics without a colon in their name.
+    recorded: HashSet<String>,
+    /// The times of [early results](farview_storeapi::SenderInfo::EARLY_RESULTS), in the order in which they became known.
+    early: Vec<TimeRange>,
 }
 
 #[derive(Default)]
@@ -76,6 +81,24 @@ impl LateBacklogs {
         self.state.lock().news.last().is_some_and(|news| news.due > now())
     }
 
+    /// Records the times of early results, unless they are known. An answer joins those of all outages in its range.
+    pub(super) fn add_early(&self, times: TimeRange) {
+        let early = &mut self.state.lock().early;
+        let unknown = TimeSet::from_iter(early.iter().copied()).outside(times);
+        early.extend(unknown.iter());
+    }
+
+    /// Returns the times of early results, without the first ones that the caller has `seen`. Updates that number.
+    pub(crate) fn early_times(&self, seen: &mut usize) -> Vec<TimeRange> {
+        let early = &self.state.lock().early;
+        early[std::mem::replace(seen, early.len())..].to_vec()
+    }
+
+    /// Returns whether some ruler may record a metric.
+    pub(crate) fn is_recorded(&self, metric: &str) -> bool {
+        metric.contains(':') || self.state.lock().recorded.contains(metric)
+    }
+
     /// Returns whether there are senders, whose samples can be late.
     pub(crate) fn are_possible(&self) -> bool {
         self.state.lock().has_senders
@@ -90,7 +113,10 @@ impl LateBacklogs {
             let lookback = (asked - answered).clamp(0, MAX_AGE) + COMPLETE_AFTER;
             let answer = client.probe_backlogs(TimeRange::new(asked - lookback, asked)).await;
             if let Ok(answer) = &answer {
-                self.state.lock().has_senders = answer.notes.iter().any(|note| notice::quotes_steady_senders(note));
+                let mut state = self.state.lock();
+                state.has_senders = answer.notes.iter().any(|note| notice::quotes_steady_senders(note));
+                let recorded = answer.notes.iter().flat_map(|note| notice::parse_recorded_metrics(note));
+                state.recorded = recorded.map(str::to_owned).collect();
                 // A receiver that is away may know of further ones.
                 answered = if answer.missing.is_empty() { asked } else { answered };
             }

@@ -13,6 +13,7 @@ use super::inputs;
 use super::rebuild::through_producers;
 use super::rule::{MAX_BACKLOG_AGE, RuleRun};
 use super::scope::Scope;
+use super::unanswered::NOTICED_WITHIN;
 use crate::book::{Book, may_write, selector_text};
 use crate::client::missing_input::{MissingInput, RESULTS};
 use crate::client::{Answer, Failure, Query};
@@ -60,12 +61,18 @@ fn unchecked_times(scope: &Scope, number: usize, last: i64) -> Vec<i64> {
     let corrections = &mut status.corrections;
     let due = TimeRange::new(corrections.backlogs_until + 1, now());
     corrections.backlogs_until = due.maxt;
-    if let Some(late) = scope.shared.client.late_backlogs.times(due) {
-        let recent = TimeRange::new(now() - MAX_BACKLOG_AGE - entry.needed_past, i64::MAX);
-        corrections.add_unchecked(TimeRange::new(late.mint + group.query_offset + 1, late.maxt + CORRECTED_WITHIN));
-        corrections.unchecked = corrections.unchecked.map(|times| times.intersect(recent));
+    let backlogs = &scope.shared.client.late_backlogs;
+    let late = backlogs.times(due).map(|late| TimeRange::new(late.mint + 1, late.maxt + CORRECTED_WITHIN));
+    // The previous process has taken its corrections with it.
+    let early = backlogs.early_times(&mut corrections.early_seen);
+    let recent = TimeRange::new(now() - MAX_BACKLOG_AGE - entry.needed_past, i64::MAX);
+    for times in early.into_iter().filter(|_| group.query_offset < NOTICED_WITHIN).chain(late) {
+        let own = TimeRange::new(times.mint + group.query_offset, times.maxt + group.query_offset.min(NOTICED_WITHIN));
+        if own.overlaps(recent) {
+            corrections.add_unchecked(own.intersect(recent));
+        }
     }
-    corrections.unchecked.take_if(|times| times.is_empty() || times.maxt < now() - longest_wait);
+    corrections.unchecked.take_if(|times| times.maxt < now() - longest_wait);
     let wanted = corrections.unchecked.map(|times| times.intersect(TimeRange::new(i64::MIN, last)));
     wanted.into_iter().flat_map(|times| group.schedule.times(times.mint, times.maxt)).collect()
 }

@@ -27,7 +27,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use tokio::time::timeout;
 
-pub(super) fn has_senders(scope: &Scope) -> bool {
+fn has_senders(scope: &Scope) -> bool {
     let client = &scope.shared.client;
     client.late_backlogs.are_possible() || !client.silent_agents.senders().is_empty()
 }
@@ -42,25 +42,20 @@ impl RuleRun {
             && Rules::behind(scope, self.number).has_range()
     }
 
-    /// Returns the active alerts, if a late sender could end them.
-    pub(super) fn alerts_to_watch(&self, scope: &Scope) -> Vec<Alert> {
-        let applies = self.state.alerts().next().is_some() && has_senders(scope);
+    /// Returns the alerts that the evaluation for the time `t` could end too early.
+    pub(super) fn alerts_to_recheck(&self, scope: &Scope, t: i64) -> Vec<Alert> {
+        let is_recent = now() - t < NOTICED_WITHIN;
+        let applies =
+            is_recent && self.state.alerts().next().is_some() && has_senders(scope) && self.may_be_early(scope);
         self.state.alerts().filter(|_| applies).cloned().collect()
     }
 
-    /// Returns those of these alerts that are no longer active.
-    pub(super) fn ended_among(&self, mut alerts: Vec<Alert>) -> Vec<Alert> {
+    /// Remembers those of the [`Self::alerts_to_recheck`] that the evaluation has ended.
+    pub(super) fn note_ends(&mut self, t: i64, mut alerts: Vec<Alert>) {
         if !alerts.is_empty() {
             let active = HashSet::<&Labels>::from_iter(self.state.alerts().map(|alert| &alert.labels));
             alerts.retain(|alert| !active.contains(&alert.labels));
-        }
-        alerts
-    }
-
-    /// Remembers the alerts that the evaluation for the time `t` has ended, if that may have been too early.
-    pub(super) fn note_ends(&mut self, scope: &Scope, t: i64, ended: Vec<Alert>) {
-        if !ended.is_empty() && now() - t < NOTICED_WITHIN && self.may_be_early(scope) {
-            self.recent_ends.insert(t, ended);
+            self.recent_ends.extend((!alerts.is_empty()).then_some((t, alerts)));
         }
     }
 
@@ -107,7 +102,7 @@ impl RuleRun {
         }
     }
 
-    /// Reopens the `affected` alerts that have just ended, if a missing sender had not delivered the samples for that.
+    /// Continues the `affected` alerts that have just ended, if a missing sender had not delivered the samples for that.
     pub(super) fn reopen_early_ends(
         &mut self,
         scope: &Scope,
@@ -115,16 +110,27 @@ impl RuleRun {
         missing_inputs: &[MissingInput],
         affected: &AffectedResults,
     ) {
-        // The gap of another rule does not tell the time.
-        let senders = missing_inputs.iter().filter(|input| input.pattern.source.starts_with(SenderInfo::COMPONENT));
-        let Some(delivered) = senders.map(|input| input.complete_until).min() else { return };
-        let is_early = |alert: &&Alert| {
+        // The gap of another rule does not tell the time, and neither do the results for which another ruler waits.
+        let delivered = |input: &MissingInput| match input.waiting_metric() {
+            Some(_) => Some(None),
+            None => input.pattern.source.starts_with(SenderInfo::COMPONENT).then_some(input.complete_until),
+        };
+        let Some(delivered) = missing_inputs.iter().filter_map(delivered).min() else { return };
+        let is_early = |alert: &Alert, end: i64| {
             affected.affects(&alert.labels)
                 && !self.affected.affects(&alert.labels)
-                && delivered < alert.resolved_at.map(|end| end - scope.group().query_offset)
+                && delivered < Some(end - scope.group().query_offset)
         };
-        let early = Vec::from_iter(just_resolved(&self.state, scope, t).filter(is_early).cloned());
-        if !early.is_empty() && self.may_be_early(scope) {
+        let mut pending = Vec::new();
+        for (end, alerts) in &mut self.recent_ends {
+            pending.extend(alerts.extract_if(.., |alert| alert.state == AlertState::Pending && is_early(alert, *end)));
+        }
+        let resolved = just_resolved(&self.state, scope, t);
+        let early = resolved.filter(|alert| alert.resolved_at.is_some_and(|end| is_early(alert, end)));
+        let early = Vec::from_iter(early.cloned());
+        if !pending.is_empty() || !early.is_empty() && self.may_be_early(scope) {
+            // The oldest one has the start of the alert.
+            pending.into_iter().rev().for_each(|alert| self.state.take_back(alert));
             early.into_iter().for_each(|alert| self.state.reopen(alert));
             let mut status = self.status.lock();
             status.alerts = self.state.alerts().cloned().collect();

@@ -6,7 +6,7 @@
 //! For example, the last scrape of `west` is that of 12:00:00. The result of 12:00:20 is 0.75, and the gap begins at 12:00:30. When `west` has
 //! returned, rules read 1 for 12:00:20. Other queries get the stored value, with an info.
 //!
-//! The invariant: a result that an outage has made wrong is corrected for its readers, and announced. A short delay is normal, so it gets no info.
+//! The invariant: a result that a noticed silence has made wrong is announced. From that, each process corrects it for its readers.
 
 use super::corrections::correct_results;
 use super::rule::RuleRun;
@@ -17,9 +17,6 @@ use farview_model::TimeRange;
 use farview_rules::Pattern;
 use farview_storeapi::{Abandoned, SenderInfo, notice};
 use tokio::time::timeout;
-
-/// Minimum time from the first evaluation without a sender to its return, from which that is an outage. In ms.
-const MIN_OUTAGE: i64 = 45_000;
 
 impl RuleRun {
     /// Corrects the results before the time `first`, from which on the `returned` sources were missing.
@@ -34,7 +31,7 @@ impl RuleRun {
         let times = TimeRange::new(last - NOTICED_WITHIN + group.query_offset, last);
         self.status.lock().corrections.add_unchecked(times);
         let is_checked = timeout(scope.time_for_second_query(), correct_results(scope, self.number, last)).await;
-        for sender in senders.iter().filter(|_| now() - first >= MIN_OUTAGE) {
+        for sender in &senders {
             let status = self.status.lock();
             let wrong = status.corrections.between(times.mint, last).filter(|sample| sender.matches(&sample.labels));
             let wrong = wrong.map(|sample| TimeRange::new(sample.t - 1, sample.t)).reduce(TimeRange::union);

@@ -8,7 +8,7 @@
 //!
 //! The invariant: an incident of these times is sent unless `ALERTS` shows that some process has done so.
 
-use super::rule::{EndedPending, MAX_BACKLOG_AGE, RuleRun};
+use super::rule::{MAX_BACKLOG_AGE, RuleRun};
 use super::scope::Scope;
 use crate::book::selector_text;
 use crate::client::Query;
@@ -16,17 +16,13 @@ use crate::clock::now;
 use crate::status::gaps::Gap;
 use farview_model::rules::AlertState;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
-use farview_rules::{ALERT_STATE, ALERTS, AffectedResults, Alert, Notification, Strategy};
+use farview_rules::{ALERT_STATE, ALERTS, AffectedResults, Notification, Strategy};
 use std::collections::HashSet;
 
 /// The source of such a gap.
 const SOURCE: &str = "late backlog";
 /// Time after its first evaluation for which a rule waits until its stored alerts can be read, in ms.
 const MAX_WAIT_FOR_ALERTS: i64 = 60_000;
-/// Time in which a silence is noticed, or its backlog is evaluated after its end, in ms.
-const AROUND_SILENCE: i64 = 5 * 60_000;
-/// Maximum number of ended pending alerts that a rule remembers.
-const MAX_ENDED: usize = 10_000;
 
 /// The alerts that `ALERTS` shows as firing at some evaluation times.
 #[derive(Default)]
@@ -63,29 +59,6 @@ impl RuleRun {
             || gap.affected.patterns().iter().any(|pattern| &*pattern.source == SOURCE)
     }
 
-    /// Remembers the pending ones among the alerts that the evaluation for the time `t` has ended.
-    pub(super) fn note_ended_pending(&mut self, scope: &Scope, t: i64, ended: &[Alert]) {
-        let EndedPending { alerts, silent_at } = &mut self.ended_pending;
-        let had_room = alerts.len() < MAX_ENDED;
-        let pending = ended.iter().filter(|alert| alert.state == AlertState::Pending);
-        alerts.extend(pending.take(MAX_ENDED - alerts.len()).map(|alert| (t, alert.clone())));
-        if alerts.is_empty() {
-            return;
-        }
-        if had_room && alerts.len() == MAX_ENDED {
-            tracing::warn!(
-                group = scope.group().id,
-                rule = self.state.rule().name,
-                "{MAX_ENDED} pending alerts have ended; after a late backlog, further ones begin their time again"
-            );
-        }
-        if !scope.shared.client.silent_agents.senders().is_empty() {
-            *silent_at = t;
-        }
-        let oldest = t - if t - *silent_at > AROUND_SILENCE { AROUND_SILENCE } else { MAX_BACKLOG_AGE };
-        alerts.retain(|(end, _)| *end >= oldest);
-    }
-
     /// Adds a gap for the late backlogs that have arrived since the last call.
     pub(super) fn add_late_backlogs(&mut self, scope: &Scope) {
         let entry = self.entry(scope);
@@ -95,16 +68,15 @@ impl RuleRun {
         let arrival = TimeRange::new(self.backlogs_until + 1, now());
         self.backlogs_until = arrival.maxt;
         if let Some(times) = scope.shared.client.late_backlogs.times(arrival) {
-            let first = group.schedule.next((times.mint + group.query_offset).max(cursor - MAX_BACKLOG_AGE));
+            let first = (times.mint + group.query_offset).max(cursor - MAX_BACKLOG_AGE);
+            // A pending alert may have ended for lack of these samples. Only the times before tell its start.
+            let hold = entry.rule.alerting.as_ref().map_or(0, |alerting| alerting.hold.min(MAX_BACKLOG_AGE));
+            let first = group.schedule.next(first - hold);
             let earlier = if self.gaps.is_empty() { TimeRange::EMPTY } else { self.backlog_times };
             self.backlog_times = earlier.union(TimeRange::new(first, cursor));
             self.add_gap(scope, Gap::new(first, cursor, AffectedResults::total(SOURCE)));
             self.has_late_backlog = true;
-            let replay = self.replays.entry(first).or_insert_with(|| self.state.rewound(first));
-            let ended = self.ended_pending.alerts.iter();
-            for (_, alert) in ended.filter(|(end, alert)| alert.active_at < first && first <= *end) {
-                replay.take_back(alert.clone());
-            }
+            self.replays.entry(first).or_insert_with(|| self.state.rewound(first));
         }
     }
 

@@ -52,15 +52,6 @@ pub(super) enum Step {
 /// Maximum age of the times that are evaluated again for a late backlog, in ms. Receivers know of a silent agent for no longer.
 pub(super) const MAX_BACKLOG_AGE: i64 = 3 * 3_600_000;
 
-/// The pending alerts that have ended, perhaps only for lack of a silent agent. The evaluation of its backlog begins with them.
-#[derive(Default)]
-pub(super) struct EndedPending {
-    /// Each with the evaluation time of its end, in ms.
-    pub(super) alerts: Vec<(i64, Alert)>,
-    /// The last evaluation time at which an agent was silent, in ms.
-    pub(super) silent_at: i64,
-}
-
 /// The evaluation times that a [rebuild](super::rebuild) has left, in ms, and the state after those before.
 pub(super) struct Rebuild {
     pub(super) next: i64,
@@ -148,8 +139,6 @@ pub(crate) struct RuleRun {
     pub(super) has_late_backlog: bool,
     /// The alerts that may have [ended too early](super::early_ends), by the times of their ends.
     pub(super) recent_ends: BTreeMap<i64, Vec<Alert>>,
-    /// The pending alerts that have ended during a silence.
-    pub(super) ended_pending: EndedPending,
     is_slow: bool,
     /// The time since which each answer may have had a part of a write request, in ms.
     parts_since: Option<i64>,
@@ -197,7 +186,6 @@ impl RuleRun {
             backlog_times: TimeRange::EMPTY,
             has_late_backlog: false,
             recent_ends: BTreeMap::new(),
-            ended_pending: EndedPending::default(),
             is_slow: false,
             parts_since: None,
         }
@@ -456,16 +444,14 @@ impl RuleRun {
         );
         let affected = &self.deferred(scope, t, affected);
         let mut with_labels = affected.clone();
-        let active = self.alerts_to_watch(scope);
+        let active = self.alerts_to_recheck(scope, t);
         let output = match result {
             Ok(samples) => evaluate(&mut self.state, scope, self.number, t, samples, &mut with_labels)
                 .await
                 .map_err(|error| error.to_string()),
             Err(error) => Err(error),
         };
-        let ended = self.ended_among(active);
-        self.note_ended_pending(scope, t, &ended);
-        self.note_ends(scope, t, ended);
+        self.note_ends(t, active);
         if with_labels != *affected {
             self.affected_by_query = self.affected_by_query.union(&with_labels);
             self.delivered_until = None;

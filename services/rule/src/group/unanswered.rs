@@ -120,34 +120,47 @@ pub(super) async fn keep(
 }
 
 /// An alerting rule, and the rules whose results it reads directly or through others.
-pub(super) struct Rules<'a>(Vec<&'a RuleEntry>);
+pub(super) struct Rules<'a> {
+    all: Vec<&'a RuleEntry>,
+    /// Whether they read recorded series of another ruler, which may be derived from any series in any way.
+    reads_other_ruler: bool,
+}
 
 impl<'a> Rules<'a> {
     pub(super) fn behind(scope: &'a Scope, number: usize) -> Self {
         let all = &scope.board.book.rules;
         let inputs = |at: usize| all[at].producers.iter().chain(&all[at].followers).map(|input| *input as usize);
-        Self(reachable(number, inputs).into_iter().chain([number]).map(|at| &all[at]).collect())
+        let all = Vec::from_iter(reachable(number, inputs).into_iter().chain([number]).map(|at| &all[at]));
+        let foreign = all.iter().flat_map(|entry| &entry.selectors).filter(|one| one.recorded.is_none());
+        let reads_other_ruler =
+            foreign.flat_map(|one| &one.metric).any(|metric| scope.shared.client.late_backlogs.is_recorded(metric));
+        Self { all, reads_other_ruler }
     }
 
     /// Returns whether a result changes as soon as a scrape is overdue. Without a range, the last samples count for the whole lookback.
     pub(super) fn has_range(&self) -> bool {
-        self.0.iter().flat_map(|entry| &entry.selectors).any(|selector| selector.reads_past)
-            || self.0.iter().any(|entry| entry.rule.query.contains("timestamp("))
+        self.reads_other_ruler
+            || self.all.iter().flat_map(|entry| &entry.selectors).any(|selector| selector.reads_past)
+            || self.all.iter().any(|entry| entry.rule.query.contains("timestamp("))
     }
 
     fn keeps(&self, label: &str) -> bool {
-        self.0.iter().all(|entry| entry.kept.keeps(label))
+        self.all.iter().all(|entry| entry.kept.keeps(label))
     }
 
     /// Returns the alerts that may depend on series with these labels.
     fn results_of(&self, labels: &Labels, sender: &Pattern) -> Pattern {
-        Pattern { labels: labels.only(|name| self.keeps(name)), ..sender.clone() }
+        // The other ruler may have removed any label, and may write to another tenant.
+        let is_kept = |name: &str| self.keeps(name) && !(self.reads_other_ruler && name.contains("tenant"));
+        Pattern { labels: labels.only(is_kept), is_exact: sender.is_exact && !self.reads_other_ruler, ..sender.clone() }
     }
 
-    /// Returns the selectors of scraped series. `up` stands for those of several metrics, which `timestamp` does not accept.
+    /// Returns the selectors of scraped series. `up` stands for those of several metrics, which `timestamp` does not accept, and for
+    /// the inputs of other rulers.
     fn selectors(&self) -> BTreeSet<&'a str> {
-        let scraped = self.0.iter().flat_map(|entry| &entry.selectors).filter(|one| one.recorded.is_none());
-        scraped.map(|one| if one.has_name { one.text.as_str() } else { UP }).collect()
+        let scraped = self.all.iter().flat_map(|entry| &entry.selectors).filter(|one| one.recorded.is_none());
+        let selectors = scraped.map(|one| if one.metric.is_some() { one.text.as_str() } else { UP });
+        selectors.chain(self.reads_other_ruler.then_some(UP)).collect()
     }
 }
 

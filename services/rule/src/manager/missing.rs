@@ -112,7 +112,10 @@ fn outage_of<'a>(source: &'a str, all: &BTreeSet<&'a str>, known: &BTreeMap<Arc<
     let ended =
         [BUCKET, SHARED[0]].into_iter().find(|cause| known.get(*cause).is_some_and(|outage| outage.has_backlog));
     let ended = ended.filter(|_| follows && all.iter().any(|other| is_new_sender(other)));
-    cause.or(ended).filter(|_| follows).unwrap_or(source)
+    // The results of another ruler wait for the same sender.
+    let sender = all.iter().copied().find(|other| other.starts_with(SenderInfo::COMPONENT));
+    let sender = sender.filter(|_| source == RESULTS && known.get(source).is_none_or(|own| own.sent_at.is_none()));
+    cause.or(ended).or(sender).filter(|_| follows).unwrap_or(source)
 }
 
 /// Gives the sources of one sender one name. It has a further source for each job whose series have their own label `cluster`.

@@ -23,6 +23,8 @@ pub(crate) struct Corrections {
     pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
     /// The time up to which late backlogs were added to `unchecked`.
     pub(crate) backlogs_until: i64,
+    /// Number of the known times of early results that were added to `unchecked`.
+    pub(crate) early_seen: usize,
     /// The times whose stored results may lack a backlog, and have not been computed again.
     pub(crate) unchecked: Option<TimeRange>,
     /// Number of attempts in a row that were interrupted. Each one halves the number of times that are computed at once.

@@ -81,10 +81,19 @@ fn counter(all: &Aggregated, remainder: Remainder<'_>, range: TimeRange) -> Resu
     // Without the time of the first raw sample, a reader would take the samples of a finer resolution for late ones. That time is unknown.
     // At the very start of the window, the series would appear a step too early.
     let start = (whole_windows(TimeRange::new(range.mint, range.mint), resolution).mint + 1).min(range.mint - 1);
+    if let Some(rebuilt) = edges::rebuilt(all, kept, start)? {
+        return Ok(rebuilt);
+    }
+    let is_cut = all.start(range.mint).is_some_and(|start| start < kept.mint);
+    if is_cut && totals.is_empty() {
+        // The request has not asked for the counter, so it has only the start.
+        totals.push(start, f64::NAN);
+        return Ok(totals);
+    }
     let mut before = Samples::default();
     let removed = TimeRange::new(i64::MIN, kept.mint.saturating_sub(1));
     all.counter.iter().try_for_each(|chunk| chunk.decode_counter(removed, &mut before))?;
-    if totals.timestamps.first() == Some(&range.mint) && all.start(range.mint).is_some_and(|start| start < kept.mint) {
+    if totals.timestamps.first() == Some(&range.mint) && is_cut {
         let previous = before.values.last().copied().unwrap_or(f64::NAN);
         let edges = edges::of_floats(all, range.mint)?;
         begin((&mut totals.timestamps, &mut totals.values), start, edges, previous);
@@ -171,8 +180,11 @@ mod tests {
         let deleted = TimeSet::from_iter([TimeRange::new(0, 20 * MINUTE - 1)]);
         let whole = downsample_raw(&samples, 5 * MINUTE).unwrap().into_iter();
         let left = Vec::from_iter(whole.flat_map(|chunk| cut(chunk, &deleted, 5 * MINUTE).unwrap()));
+        let mut reduced = downsample_raw(&samples, 5 * MINUTE).unwrap().remove(0);
+        let ChunkData::Aggregated(parts) = &mut reduced.data else { panic!("{reduced:?}") };
+        parts.reduce_counter_to_start(reduced.mint);
         // A second copy takes the path for several sources.
-        for chunks in [left.clone(), [left.clone(), left].concat()] {
+        for chunks in [left.clone(), [left.clone(), left].concat(), cut(reduced, &deleted, 5 * MINUTE).unwrap()] {
             assert_eq!(read("", &chunks).windows[0].span.mint, 20 * MINUTE + 1);
         }
     }
@@ -204,7 +216,7 @@ mod tests {
         #[test]
         fn a_deleted_sample_leaves_no_growth(
             (first, length, wrong_at) in (0..300_i64, 1..4_i64, 0..5_usize),
-            wrong in proptest::sample::select(vec![0.0, 17.0, 1e9]),
+            wrong in proptest::sample::select(vec![0.0, 17.0, 1e9, 1e19, f64::INFINITY]),
             reset_at in 1..3_000_usize,
         ) {
             let level = |minute: usize| if minute < reset_at { 1_000 + minute * 3 } else { 1 + (minute - reset_at) * 3 };
@@ -213,8 +225,10 @@ mod tests {
             let is_beside = (first - 1..=first + length).contains(&(reset_at as i64 / 5));
             let [expected, found] = growths(&values, first..first + length, false);
             // The first raw value of a window with a reset is an estimate.
-            let tolerance = if is_beside { 15.0 } else { 0.0 };
+            // So is the last one, if the totals are too large.
+            let tolerance = if is_beside || wrong > 1e9 { 15.0 } else { 0.0 };
             proptest::prop_assert!((expected - found).abs() <= tolerance, "{expected} {found}");
+            values.iter_mut().for_each(|value| *value = value.min(1e19));
             let [expected, found] = growths(&values, first..first + length, true);
             proptest::prop_assert!(is_beside || (expected - found).abs() <= 15.0, "histograms: {expected} {found}");
         }

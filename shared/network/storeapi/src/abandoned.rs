@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 
 /// Maximum number of entries in a list. The oldest ones are dropped.
 const MAX_ENTRIES: usize = 1_000;
+/// Maximum number of entries about early results, and of those about volumes that are back. Each outage can add some.
+const MAX_OF_OUTAGES: usize = 300;
 /// Time for which an entry waits for the return of its data, in ms.
 const AWAITED_FOR: i64 = 30 * 24 * 3_600_000;
 
@@ -34,7 +36,7 @@ pub struct Abandoned {
 }
 
 impl Abandoned {
-    /// The component of an entry about a volume that a receiver of Thanos has lost. Its samples from `since` to `declaration` are still
+    /// The component of an entry about the volume of a receiver of Thanos that is away. Its samples from `since` to `declaration` are still
     /// expected. `returned` equals `since` when the volume is back, or was declared gone.
     pub const LOST_VOLUME: &'static str = "lost volume";
 
@@ -68,9 +70,10 @@ impl Abandoned {
         let rank = |one: &Self| (Reverse(one.returned), one.since, Reverse(one.volume_start));
         list.sort_by(|a, b| a.key().cmp(&b.key()).then(rank(a).cmp(&rank(b))));
         list.dedup_by(|a, b| a.key() == b.key());
-        // Each outage can add early results. They must leave room for the others.
-        let mut room = 0..MAX_ENTRIES / 2;
+        let mut room = 0..MAX_OF_OUTAGES;
         list.retain(|one| !SenderInfo::names_early_results(&one.address) || room.next().is_some());
+        let mut room = 0..MAX_OF_OUTAGES;
+        list.retain(|one| !one.is_lost_volume() || one.returned.is_none() || room.next().is_some());
         list.truncate(MAX_ENTRIES);
     }
 

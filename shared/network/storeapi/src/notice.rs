@@ -34,6 +34,8 @@ const EARLY_RESULTS: &str = "rules without a query_offset were evaluated just be
 const LATE_BACKLOG: &str = "may lack these samples, although they are stored";
 /// The info in the answer to the probe of a ruler, if there are senders that can fall silent.
 pub const STEADY_SENDERS: &str = "some scrapes are pushed, so the newest ones may not have arrived";
+/// The end of the text of [`recorded_metrics`].
+const RECORDED_METRICS: &str = "] are results of rules";
 const PARTS_OF_WRITES: &str = "the write requests of the last seconds may be included only in part, because a receiver is slow, has \
      just loaded samples from elsewhere, or has a wrong clock; repeat the query";
 
@@ -121,6 +123,7 @@ impl Notice {
                 SHARED_JOURNAL,
                 LATE_BACKLOG,
                 STEADY_SENDERS,
+                RECORDED_METRICS,
             ]
             .iter()
             .any(|end| self.text.ends_with(end))
@@ -325,6 +328,17 @@ pub fn journal_of_other_pods(writer: &str) -> String {
         "the receiver {writer} of another StatefulSet writes to the same journal; if both have the same tenants, name both in \
          --farview.receive-service; otherwise give each its own --farview.journal-name, {SHARED_JOURNAL}"
     )
+}
+
+/// Returns the info in the answer to the probe of a ruler, with the recorded metrics whose names do not show that.
+pub fn recorded_metrics(names: &[&str]) -> Notice {
+    Notice::info(format!("the metrics [{}{RECORDED_METRICS}", names.join(" ")))
+}
+
+/// Returns the names in a message that quotes [`recorded_metrics`].
+pub fn parse_recorded_metrics(text: &str) -> impl Iterator<Item = &str> {
+    let list = text.strip_suffix(RECORDED_METRICS).and_then(|text| text.split_once("the metrics ["));
+    list.into_iter().flat_map(|(_, names)| names.split(' '))
 }
 
 /// Returns whether a message quotes [`STEADY_SENDERS`].

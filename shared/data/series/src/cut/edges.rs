@@ -16,6 +16,8 @@ use std::sync::Arc;
 
 /// The share of a total below which a difference is due to rounding.
 const ROUNDING: f64 = 1e-12;
+/// The share of a raw value up to which the rounding of totals does not matter.
+const MAX_ERROR: f64 = 1e-4;
 
 /// The raw values of a window.
 pub(super) struct Edges<V> {
@@ -60,6 +62,42 @@ pub(super) fn of_floats(all: &Aggregated, t: i64) -> Result<Option<Edges<f64>>, 
         previous_total = total;
     }
     Ok((lowest.timestamps == highest.timestamps && edges.total.is_finite()).then_some(edges))
+}
+
+/// Returns the counter of the windows in `kept`, computed from their extremes, if a deleted total has left too few digits for their growth. It
+/// begins with the first raw value at the time `start`, and ends with the last one.
+pub(super) fn rebuilt(all: &Aggregated, kept: TimeRange, start: i64) -> Result<Option<Samples>, ChunkError> {
+    let totals = decode(all.counter.as_ref(), i64::MAX)?;
+    let lowest = decode(all.min.as_ref(), kept.maxt)?;
+    let highest = decode(all.max.as_ref(), kept.maxt)?;
+    let first = lowest.timestamps.partition_point(|t| *t < kept.mint);
+    let Some(&min) = lowest.values.get(first).filter(|_| lowest.timestamps == highest.timestamps) else {
+        return Ok(None);
+    };
+    let max = highest.values[first];
+    let before = &totals.values[..totals.timestamps.partition_point(|t| *t < kept.mint)];
+    if before.iter().all(|total| total.is_nan() || total * ROUNDING < max.max(1.0) * MAX_ERROR) {
+        return Ok(None);
+    }
+    let mut counter = Samples::default();
+    // If the next window continues from the minimum, this one has a reset, and its maximum stands for the first value.
+    let has_reset = min < max / 2.0 && lowest.values.get(first + 1).is_some_and(|next| (min..max).contains(next));
+    let mut raw = if has_reset { max } else { min };
+    let mut total = raw;
+    counter.push(start, raw);
+    for (t, (min, max)) in lowest.timestamps.iter().zip(lowest.values.iter().zip(&highest.values)).skip(first) {
+        // After a reset within a window, its minimum stands for the last value. The next window has the rest of the growth.
+        let (growth, last) = match () {
+            () if *min >= raw => (max - raw, *max),
+            () if *max >= raw => (max - raw + min, *min),
+            () => (*max, *max),
+        };
+        total += growth;
+        raw = last;
+        counter.push(*t, total);
+    }
+    counter.push(lowest.timestamps[lowest.timestamps.len() - 1], raw);
+    Ok(Some(counter))
 }
 
 /// Returns whether a counter of histograms may have been reset in the `deleted` windows. Otherwise its totals can stay as they are.

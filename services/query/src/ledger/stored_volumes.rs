@@ -1,0 +1,179 @@
+//! Lets the volume of an absent receiver of Thanos stay missing after all query services have restarted.
+//!
+//! Query services have no storage, and Thanos records nothing about a volume that is gone. So each such volume becomes an [`Abandoned`] entry,
+//! which the receivers and rulers of Farview store. A query service makes a record from each open entry that it has none for.
+//!
+//! For example, `receive-0` stops at 12:00, and the query service restarts at 12:01. At 12:05 the pod returns with an empty volume. A ruler has
+//! the entry, so the times until 12:00 are missing. With its old volume, the pod would have closed the entry.
+//!
+//! The invariant: an entry is open until a receiver has its volume, or an operator has given it up.
+
+use super::empty_volumes::{PREFIX, has_volume, is_receiver_of_thanos};
+use super::record::{CLOCK_TOLERANCE, Record, State};
+use super::{Api, Ledger, NOTICE_TIME, pseudonym};
+use farview_model::time::unix_millis;
+use farview_model::{Labels, TimeRange};
+use farview_storeapi::{Abandoned, EndpointInfo, Role};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+/// The instance ID in a record that is made from an entry.
+const STORED: &str = "stored loss";
+
+/// The samples of one tenant on a volume: the address of the entry, the labels, and the time of the first sample in ms.
+pub(super) type VolumeKey = (String, Labels, Option<i64>);
+
+fn key_of(entry: &Abandoned) -> VolumeKey {
+    (entry.address.clone(), Labels::from_pairs(&entry.labels), entry.volume_start)
+}
+
+fn is_open(entry: &Abandoned) -> bool {
+    entry.is_lost_volume() && entry.returned.is_none()
+}
+
+fn new_entry((address, labels, volume_start): VolumeKey, times: TimeRange) -> Abandoned {
+    Abandoned {
+        declaration: times.maxt,
+        address,
+        component: Abandoned::LOST_VOLUME.to_owned(),
+        labels: labels.to_map(),
+        since: times.mint,
+        returned: None,
+        volume_start,
+    }
+}
+
+/// Returns the start of the volume of Thanos on which an endpoint has samples with these labels, and the last of them if it tells that. In ms.
+fn volume_of((record, info): &(Record, Arc<EndpointInfo>), labels: &Labels) -> Option<(i64, Option<i64>)> {
+    let Some(shards) = &info.shards else {
+        return Some((record.data.get(labels).filter(|_| is_receiver_of_thanos(record))?.mint, None));
+    };
+    let volume = shards.inherited.as_ref()?;
+    let (_, last) = volume.label_sets.iter().zip(&volume.last_times).find(|(set, _)| *set == labels)?;
+    Some((volume.times.mint, Some(*last)))
+}
+
+impl Ledger {
+    /// Adds entries for the absent receivers, closes those that are over, and gives each other one a record.
+    pub(super) fn store_volumes(&mut self, now: SystemTime) {
+        self.absent.retain(|record| record.instance != STORED);
+        let recorded = self.add_absent_volumes(now);
+        let previous = std::mem::replace(&mut self.recorded_volumes, recorded);
+        let is_over = |entry: &Abandoned| {
+            let key = key_of(entry);
+            let addresses = [&entry.address, entry.address.trim_start_matches(PREFIX)];
+            previous.contains(&key) && !self.recorded_volumes.contains(&key)
+                || addresses.iter().any(|address| self.declaration_id(address) >= Some(entry.declaration))
+                || self.has_returned(entry)
+        };
+        let closed = self.abandoned.iter().filter(|entry| is_open(entry) && is_over(entry));
+        let closed = closed.map(|entry| Abandoned { returned: Some(entry.since), ..entry.clone() });
+        self.add_abandoned(closed.collect(), now);
+        let unknown = self.abandoned.iter().filter(|one| is_open(one) && !self.recorded_volumes.contains(&key_of(one)));
+        self.absent.extend(Vec::from_iter(unknown.filter_map(|entry| self.record_of_loss(entry))));
+    }
+
+    /// Gives an entry to each volume that has the record of an absent receiver, and returns these volumes.
+    fn add_absent_volumes(&mut self, now: SystemTime) -> BTreeSet<VolumeKey> {
+        let is_absent = |record: &&Record| {
+            matches!(record.state, State::Expected | State::Ended)
+                && (is_receiver_of_thanos(record) || record.is_lost_volume())
+        };
+        let is_hidden = |labels| self.tenant_label.as_ref().is_some_and(|label| pseudonym::is_hidden(labels, label));
+        let mut recorded = BTreeSet::new();
+        let mut entries = Vec::new();
+        for record in self.absent.iter().filter(is_absent) {
+            let address = format!("{PREFIX}{}", record.address.trim_start_matches(PREFIX));
+            let end = unix_millis(now.min(record.last_seen + NOTICE_TIME));
+            let own = record.data.iter().filter(|(labels, _)| !labels.is_empty() && !is_hidden(labels));
+            for (labels, times) in own.map(|(labels, times)| (labels, TimeRange::new(times.mint, end))) {
+                let key = (address.clone(), labels.clone(), Some(times.mint));
+                let is_stored = |entry: &Abandoned| {
+                    entry.address == address
+                        && entry.declaration >= unix_millis(record.last_seen)
+                        && key_of(entry) == key
+                };
+                if !times.is_empty() && !self.abandoned.iter().any(is_stored) {
+                    let since = self.uploaded(labels, times).iter().last().map_or(times.mint, |blocks| blocks.maxt + 1);
+                    entries.push(new_entry(key.clone(), TimeRange::new(since, end)));
+                }
+                recorded.insert(key);
+            }
+        }
+        self.add_abandoned(entries, now);
+        recorded
+    }
+
+    /// Adds entries for a receiver that only its blocks have told of, if it answers with a volume that begins after these.
+    pub(super) fn notice_lost_unseen(&mut self, unseen: &Record, now: SystemTime) {
+        let mut ends = BTreeMap::new();
+        for (labels, blocks) in self.records().filter(|record| record.is_store()).flat_map(|store| &store.data) {
+            if unseen.data.contains_key(&self.without_tenant(labels)) {
+                ends.entry(labels).and_modify(|end| *end = blocks.maxt.max(*end)).or_insert(blocks.maxt);
+            }
+        }
+        let receivers = self.present.values().map(|(record, _)| record).filter(|record| is_receiver_of_thanos(record));
+        let own = receivers.flat_map(|record| &record.data);
+        let own = own.filter(|(labels, _)| unseen.data.contains_key(&self.without_tenant(labels)));
+        let start = own.map(|(_, times)| times.mint).min();
+        // A volume that it has kept has its newest block too.
+        let Some(start) = start.filter(|start| *start < i64::MAX && ends.values().all(|end| end <= start)) else {
+            return;
+        };
+        let is_stored = |labels: &Labels, end: i64| {
+            let mut open = self.abandoned.iter().filter(|entry| is_open(entry) && entry.declaration >= end);
+            open.any(|entry| entry.labels == labels.to_map())
+        };
+        let address = format!("{PREFIX}{}", unseen.address);
+        let lost = ends.into_iter().filter(|(labels, end)| !is_stored(labels, *end));
+        let entries =
+            lost.map(|(labels, end)| new_entry((address.clone(), labels.clone(), None), TimeRange::new(end, start)));
+        self.add_abandoned(entries.collect(), now);
+    }
+
+    /// Reports whether an endpoint has the volume of an entry.
+    fn has_returned(&self, entry: &Abandoned) -> bool {
+        let labels = Labels::from_pairs(&entry.labels);
+        let Some(own_start) = entry.volume_start else {
+            let mut volumes = self.present.values().filter_map(|new| volume_of(new, &labels));
+            return volumes.any(|(start, _)| start < entry.since);
+        };
+        let tenants =
+            self.abandoned.iter().filter(|one| one.address == entry.address && one.declaration == entry.declaration);
+        let first = tenants.filter_map(|one| one.volume_start).fold(own_start, i64::min);
+        let times = TimeRange::new(own_start, entry.declaration);
+        // Farview finds the start of a volume in another way than Thanos.
+        let reaches_both_ends = |(start, last): (i64, Option<i64>)| {
+            start <= first + CLOCK_TOLERANCE && last > Some(times.mint.midpoint(times.maxt))
+        };
+        self.present.values().any(|new| {
+            has_volume(new, &labels, times, first) == Some(true)
+                || volume_of(new, &labels).is_some_and(reaches_both_ends)
+        })
+    }
+
+    /// Returns the record for an entry, if this service has receivers or blocks with its labels. A ruler may be an endpoint of others too.
+    fn record_of_loss(&self, entry: &Abandoned) -> Option<Record> {
+        let labels = Labels::from_pairs(&entry.labels);
+        let common = |labels: &Labels| self.without_tenant(labels).without(|name| self.is_replica_label(name));
+        let is_related = |record: &&Record| match record.role() {
+            Role::Receive => record.data.keys().any(|own| common(own).includes(&common(&labels))),
+            _ => record.is_store() && record.data.contains_key(&labels),
+        };
+        let names = self.records().find(is_related)?.names.clone();
+        let times = TimeRange::new(entry.volume_start.unwrap_or(entry.since), entry.declaration);
+        let uploaded = Some(TimeRange::new(times.mint, entry.since - 1)).filter(|times| !times.is_empty());
+        let last_seen = SystemTime::UNIX_EPOCH + Duration::from_millis(entry.declaration.max(0).unsigned_abs());
+        Some(Record {
+            names,
+            component: "receive".to_owned(),
+            instance: STORED.to_owned(),
+            apis: vec![Api::Store],
+            holes: BTreeMap::from([(labels.clone(), uploaded.into_iter().collect())]),
+            data: BTreeMap::from([(labels, times)]),
+            state: State::Ended,
+            ..Record::new(&entry.address, &EndpointInfo::default(), last_seen)
+        })
+    }
+}
