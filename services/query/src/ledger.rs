@@ -45,7 +45,7 @@ use exchange::Declaration;
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{EndpointInfo, Notice, TsdbInfo};
 use record::{Record, State};
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -140,7 +140,7 @@ pub struct Ledger {
     declarations: Vec<Declaration>,
     abandoned: Vec<farview_storeapi::Abandoned>,
     /// The volumes of Thanos that had a record at the last observation.
-    recorded_volumes: BTreeSet<stored_volumes::VolumeKey>,
+    recorded_volumes: stored_volumes::RecordedVolumes,
     /// By their names.
     senders: BTreeMap<String, senders::Sender>,
     /// The senders whose backlogs came too late for rules, as the receivers announce them.
@@ -182,7 +182,7 @@ impl Ledger {
             absent,
             declarations,
             abandoned: Vec::new(),
-            recorded_volumes: BTreeSet::new(),
+            recorded_volumes: BTreeMap::new(),
             senders: BTreeMap::new(),
             late_backlogs: Vec::new(),
             derived_results: BTreeMap::new(),
@@ -256,6 +256,7 @@ impl Ledger {
         self.date_rules(&arrived);
         self.notice_return(&arrived, now);
         self.notice_abandoned(now);
+        self.notice_lost_unseen(now);
         self.settle(arrived, now);
     }
 

@@ -14,7 +14,7 @@ use super::{Api, Ledger, NOTICE_TIME, pseudonym};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{Abandoned, EndpointInfo, Role};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -22,7 +22,9 @@ use std::time::{Duration, SystemTime};
 const STORED: &str = "stored loss";
 
 /// The samples of one tenant on a volume: the address of the entry, the labels, and the time of the first sample in ms.
-pub(super) type VolumeKey = (String, Labels, Option<i64>);
+type VolumeKey = (String, Labels, Option<i64>);
+/// The volumes that have a record, each with the time at which that expires without a successor.
+pub(super) type RecordedVolumes = BTreeMap<VolumeKey, Option<SystemTime>>;
 
 fn key_of(entry: &Abandoned) -> VolumeKey {
     (entry.address.clone(), Labels::from_pairs(&entry.labels), entry.volume_start)
@@ -63,25 +65,33 @@ impl Ledger {
         let is_over = |entry: &Abandoned| {
             let key = key_of(entry);
             let addresses = [&entry.address, entry.address.trim_start_matches(PREFIX)];
-            previous.contains(&key) && !self.recorded_volumes.contains(&key)
+            let had_record = previous.get(&key).is_some_and(|expiry| expiry.is_none_or(|expiry| now < expiry));
+            had_record && !self.recorded_volumes.contains_key(&key)
                 || addresses.iter().any(|address| self.declaration_id(address) >= Some(entry.declaration))
                 || self.has_returned(entry)
         };
         let closed = self.abandoned.iter().filter(|entry| is_open(entry) && is_over(entry));
         let closed = closed.map(|entry| Abandoned { returned: Some(entry.since), ..entry.clone() });
         self.add_abandoned(closed.collect(), now);
-        let unknown = self.abandoned.iter().filter(|one| is_open(one) && !self.recorded_volumes.contains(&key_of(one)));
+        let unknown =
+            self.abandoned.iter().filter(|one| is_open(one) && !self.recorded_volumes.contains_key(&key_of(one)));
         self.absent.extend(Vec::from_iter(unknown.filter_map(|entry| self.record_of_loss(entry))));
     }
 
     /// Gives an entry to each volume that has the record of an absent receiver, and returns these volumes.
-    fn add_absent_volumes(&mut self, now: SystemTime) -> BTreeSet<VolumeKey> {
-        let is_absent = |record: &&Record| {
-            matches!(record.state, State::Expected | State::Ended)
-                && (is_receiver_of_thanos(record) || record.is_lost_volume())
+    fn add_absent_volumes(&mut self, now: SystemTime) -> RecordedVolumes {
+        // A receiver of Thanos that goes on withdraws an idle tenant after its upload.
+        let has_gone_on = |record: &Record| {
+            let mut receivers = self.records().filter(|other| is_receiver_of_thanos(other));
+            receivers.any(|other| other.address == record.address && other.last_seen > record.last_seen)
+        };
+        let is_absent = |record: &&Record| match record.state {
+            State::Expected | State::Ended => is_receiver_of_thanos(record) || record.is_lost_volume(),
+            State::Withdrawn => is_receiver_of_thanos(record) && !has_gone_on(record),
+            State::Replaced | State::Gone => false,
         };
         let is_hidden = |labels| self.tenant_label.as_ref().is_some_and(|label| pseudonym::is_hidden(labels, label));
-        let mut recorded = BTreeSet::new();
+        let mut recorded = BTreeMap::new();
         let mut entries = Vec::new();
         for record in self.absent.iter().filter(is_absent) {
             let address = format!("{PREFIX}{}", record.address.trim_start_matches(PREFIX));
@@ -98,15 +108,21 @@ impl Ledger {
                     let since = self.uploaded(labels, times).iter().last().map_or(times.mint, |blocks| blocks.maxt + 1);
                     entries.push(new_entry(key.clone(), TimeRange::new(since, end)));
                 }
-                recorded.insert(key);
+                let expiry = (record.state == State::Withdrawn).then(|| record.last_seen + self.expect_for);
+                recorded.insert(key, expiry);
             }
         }
         self.add_abandoned(entries, now);
         recorded
     }
 
-    /// Adds entries for a receiver that only its blocks have told of, if it answers with a volume that begins after these.
-    pub(super) fn notice_lost_unseen(&mut self, unseen: &Record, now: SystemTime) {
+    /// Adds entries for each receiver that only its blocks have told of, and that answers with a volume that begins after these.
+    pub(super) fn notice_lost_unseen(&mut self, now: SystemTime) {
+        let unseen = self.absent.iter().filter(|record| record.is_unseen() && record.shards.is_none());
+        self.add_abandoned(unseen.flat_map(|record| self.losses_of_unseen(record)).collect(), now);
+    }
+
+    fn losses_of_unseen(&self, unseen: &Record) -> Vec<Abandoned> {
         let mut ends = BTreeMap::new();
         for (labels, blocks) in self.records().filter(|record| record.is_store()).flat_map(|store| &store.data) {
             if unseen.data.contains_key(&self.without_tenant(labels)) {
@@ -119,7 +135,7 @@ impl Ledger {
         let start = own.map(|(_, times)| times.mint).min();
         // A volume that it has kept has its newest block too.
         let Some(start) = start.filter(|start| *start < i64::MAX && ends.values().all(|end| end <= start)) else {
-            return;
+            return Vec::new();
         };
         let is_stored = |labels: &Labels, end: i64| {
             let mut open = self.abandoned.iter().filter(|entry| is_open(entry) && entry.declaration >= end);
@@ -127,9 +143,10 @@ impl Ledger {
         };
         let address = format!("{PREFIX}{}", unseen.address);
         let lost = ends.into_iter().filter(|(labels, end)| !is_stored(labels, *end));
-        let entries =
-            lost.map(|(labels, end)| new_entry((address.clone(), labels.clone(), None), TimeRange::new(end, start)));
-        self.add_abandoned(entries.collect(), now);
+        let entry = |(labels, end): (&Labels, i64)| {
+            new_entry((address.clone(), labels.clone(), None), TimeRange::new(end, start))
+        };
+        lost.map(entry).collect()
     }
 
     /// Reports whether an endpoint has the volume of an entry.
@@ -145,7 +162,8 @@ impl Ledger {
         let times = TimeRange::new(own_start, entry.declaration);
         // Farview finds the start of a volume in another way than Thanos.
         let reaches_both_ends = |(start, last): (i64, Option<i64>)| {
-            start <= first + CLOCK_TOLERANCE && last > Some(times.mint.midpoint(times.maxt))
+            let middle = times.mint.midpoint(times.maxt);
+            start <= middle.min(first + CLOCK_TOLERANCE) && last > Some(middle)
         };
         self.present.values().any(|new| {
             has_volume(new, &labels, times, first) == Some(true)

@@ -667,6 +667,19 @@ fn each_volume_of_thanos_that_was_away_is_missing_after_a_restart_until_it_is_ba
 }
 
 #[test]
+fn a_volume_stays_missing_if_farview_gets_the_address_of_thanos_without_it() {
+    let thanos = |sets: &[&str]| Member::up("old", Arc::new(info("receive", sets, START - DAY, i64::MAX)));
+    let shards = Some(ShardsInfo { group: "journal".to_owned(), slots: Slots::ALL, ..ShardsInfo::default() });
+    let mut service = Service::new();
+    service.set("old", [thanos(&["edge/0", "idle/0"])]).wait(MINUTE);
+    service.now += Duration::from_secs(5);
+    service.set("old", [thanos(&["edge/0"])]).wait(MINUTE);
+    service.set("old", [up("old", EndpointInfo { shards, ..info("receive", &["edge"], START, i64::MAX) })]);
+    assert_eq!(service.wait(HOUR).between(START - HOUR, START), ["lost-volume-old"]);
+    assert_eq!(service.ledger.abandoned().len(), 1, "the idle tenant was uploaded");
+}
+
+#[test]
 fn a_receiver_that_only_its_blocks_have_told_of_can_return_with_an_empty_volume() {
     let thanos = |address, set, mint| Member::up(address, Arc::new(info("receive", &[set], mint, i64::MAX)));
     for (start, missing) in [(START - DAY, NOTHING.to_vec()), (START, vec!["lost-volume-1"])] {

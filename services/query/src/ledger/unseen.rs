@@ -83,9 +83,6 @@ impl Ledger {
     /// Replaces the records of the data that only the bucket tells of.
     pub(super) fn expect_unseen(&mut self, now: SystemTime) {
         let previous = Vec::from_iter(self.absent.extract_if(.., |record| record.is_unseen()));
-        for record in previous.iter().filter(|record| record.shards.is_none()) {
-            self.notice_lost_unseen(record, now);
-        }
         let mut known = std::mem::take(&mut self.seen_receivers);
         let mut unseen = self.unseen_receivers(&mut known, previous);
         self.seen_receivers = known;
