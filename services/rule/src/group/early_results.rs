@@ -29,7 +29,12 @@ impl RuleRun {
         }
         let last = group.schedule.previous(first);
         let times = TimeRange::new(last - NOTICED_WITHIN + group.query_offset, last);
-        self.status.lock().corrections.add_unchecked(times);
+        {
+            let corrections = &mut self.status.lock().corrections;
+            corrections.add_unchecked(times);
+            // An earlier attempt may have lacked the sender that has just returned.
+            corrections.waiting = None;
+        }
         let is_checked = timeout(scope.time_for_second_query(), correct_results(scope, self.number, last)).await;
         for sender in &senders {
             let status = self.status.lock();
