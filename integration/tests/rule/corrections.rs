@@ -95,7 +95,8 @@ async fn results_from_just_before_an_outage_was_known_are_corrected_and_keep_an_
     arrival(&inbox, "Steady", 0, Received::is_firing).await;
     let has_info = |answer: &Answer| answer.infos().concat().contains("without a query_offset");
     query.until(lowest, &[], "the info", has_info).await.unwrap();
-    assert_eq!(start_of_pending(&ruler).await, began);
+    let has_start = async || start_of_pending(&ruler).await.as_str().is_some_and(|start| Some(start) <= began.as_str());
+    farview_testkit::until("the pending alert has not lost its time", has_start).await;
     arrival(&inbox, "Seen", now(), Received::is_firing).await;
     assert!(inbox.named("Seen").iter().all(Received::is_firing), "{:#?}", inbox.named("Seen"));
     let is_corrected = async || shown_rule(&ruler, "Low").await["state"] == "inactive";

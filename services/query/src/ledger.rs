@@ -45,7 +45,7 @@ use exchange::Declaration;
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{EndpointInfo, Notice, TsdbInfo};
 use record::{Record, State};
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -141,6 +141,8 @@ pub struct Ledger {
     abandoned: Vec<farview_storeapi::Abandoned>,
     /// The volumes of Thanos that had a record at the last observation.
     recorded_volumes: stored_volumes::RecordedVolumes,
+    /// Those that available receivers had then.
+    used_volumes: BTreeSet<stored_volumes::VolumeKey>,
     /// By their names.
     senders: BTreeMap<String, senders::Sender>,
     /// The senders whose backlogs came too late for rules, as the receivers announce them.
@@ -183,6 +185,7 @@ impl Ledger {
             declarations,
             abandoned: Vec::new(),
             recorded_volumes: BTreeMap::new(),
+            used_volumes: BTreeSet::new(),
             senders: BTreeMap::new(),
             late_backlogs: Vec::new(),
             derived_results: BTreeMap::new(),

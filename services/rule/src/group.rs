@@ -35,7 +35,7 @@ mod sent;
 mod unanswered;
 mod visibility;
 
-pub(crate) use corrections::correct_results;
+pub(crate) use corrections::correct_for_others;
 pub(crate) use inputs::affected;
 pub(crate) use overlap::shared_progress;
 pub(crate) use rule::RuleRun;

@@ -71,7 +71,7 @@ impl Ledger {
         let Some((_, info)) = self.present.get(address) else { return Vec::new() };
         let is_needed = |one: &&Abandoned| match info.role() {
             Role::Receive | Role::Rule => info.shards.is_some(),
-            Role::Query => one.returned.is_none() || one.is_lost_volume(),
+            Role::Query => one.returned.is_none() || one.volume_start.is_some() || one.is_lost_volume(),
             _ => false,
         };
         self.abandoned.iter().filter(is_needed).filter(|one| !info.abandoned.contains(one)).cloned().collect()

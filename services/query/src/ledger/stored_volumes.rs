@@ -6,6 +6,9 @@
 //! For example, `receive-0` stops at 12:00, and the query service restarts at 12:01. At 12:05 the pod returns with an empty volume. A ruler has
 //! the entry, so the times until 12:00 are missing. With its old volume, the pod would have closed the entry.
 //!
+//! A volume can also get lost while no query service runs. So those of the available receivers have entries too. A starting service takes
+//! each of them for absent, until a receiver has it.
+//!
 //! The invariant: an entry is open until a receiver has its volume, or an operator has given it up.
 
 use super::empty_volumes::{PREFIX, has_volume, is_receiver_of_thanos};
@@ -14,7 +17,7 @@ use super::{Api, Ledger, NOTICE_TIME, pseudonym};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{Abandoned, EndpointInfo, Role};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -22,7 +25,7 @@ use std::time::{Duration, SystemTime};
 const STORED: &str = "stored loss";
 
 /// The samples of one tenant on a volume: the address of the entry, the labels, and the time of the first sample in ms.
-type VolumeKey = (String, Labels, Option<i64>);
+pub(super) type VolumeKey = (String, Labels, Option<i64>);
 /// The volumes that have a record, each with the time at which that expires without a successor.
 pub(super) type RecordedVolumes = BTreeMap<VolumeKey, Option<SystemTime>>;
 
@@ -46,14 +49,14 @@ fn new_entry((address, labels, volume_start): VolumeKey, times: TimeRange) -> Ab
     }
 }
 
-/// Returns the start of the volume of Thanos on which an endpoint has samples with these labels, and the last of them if it tells that. In ms.
+/// Returns the start of the volume of Thanos on which an endpoint has samples with these labels, and its end if it tells that. In ms.
 fn volume_of((record, info): &(Record, Arc<EndpointInfo>), labels: &Labels) -> Option<(i64, Option<i64>)> {
     let Some(shards) = &info.shards else {
         return Some((record.data.get(labels).filter(|_| is_receiver_of_thanos(record))?.mint, None));
     };
     let volume = shards.inherited.as_ref()?;
-    let (_, last) = volume.label_sets.iter().zip(&volume.last_times).find(|(set, _)| *set == labels)?;
-    Some((volume.times.mint, Some(*last)))
+    let last = volume.last_times.iter().copied().max().filter(|_| volume.label_sets.contains(labels))?;
+    Some((volume.times.mint, Some(last)))
 }
 
 impl Ledger {
@@ -62,6 +65,7 @@ impl Ledger {
         self.absent.retain(|record| record.instance != STORED);
         let recorded = self.add_absent_volumes(now);
         let previous = std::mem::replace(&mut self.recorded_volumes, recorded);
+        self.follow_used_volumes(now);
         let is_over = |entry: &Abandoned| {
             let key = key_of(entry);
             let addresses = [&entry.address, entry.address.trim_start_matches(PREFIX)];
@@ -76,6 +80,50 @@ impl Ledger {
         let unknown =
             self.abandoned.iter().filter(|one| is_open(one) && !self.recorded_volumes.contains_key(&key_of(one)));
         self.absent.extend(Vec::from_iter(unknown.filter_map(|entry| self.record_of_loss(entry))));
+    }
+
+    /// Keeps an open entry for each volume of an available receiver. Those from before the start of this service become absent ones.
+    fn follow_used_volumes(&mut self, now: SystemTime) {
+        let receivers = self.present.values().map(|(record, _)| record).filter(|record| is_receiver_of_thanos(record));
+        let mut used = BTreeSet::new();
+        for record in receivers.filter(|record| self.is_expected(record, now)) {
+            let own = record.data.iter().filter(|(labels, times)| !labels.is_empty() && times.mint <= unix_millis(now));
+            used.extend(
+                own.map(|(labels, times)| (format!("{PREFIX}{}", record.address), labels.clone(), Some(times.mint))),
+            );
+        }
+        let previous = std::mem::replace(&mut self.used_volumes, used.clone());
+        let started = unix_millis(self.started);
+        let mut entries = Vec::new();
+        let mut open = 0;
+        for entry in
+            self.abandoned.iter().filter(|one| one.component == Abandoned::USED_VOLUME && one.returned.is_none())
+        {
+            let key = key_of(entry);
+            used.remove(&key);
+            let is_inherited = entry.declaration < started && !previous.contains(&key);
+            if self.used_volumes.contains(&key)
+                || !previous.contains(&key) && !(is_inherited && self.related_names(&key.1).is_some())
+            {
+                open += 1;
+                continue;
+            }
+            entries.push(Abandoned { returned: Some(entry.since), ..entry.clone() });
+            if is_inherited {
+                entries.push(self.absent_entry(key, TimeRange::new(entry.since, started)));
+            }
+        }
+        for key in used.into_iter().take(Abandoned::MAX_OF_KIND.saturating_sub(open)) {
+            let times = TimeRange::new(key.2.unwrap_or_default(), unix_millis(now));
+            entries.push(Abandoned { component: Abandoned::USED_VOLUME.to_owned(), ..new_entry(key, times) });
+        }
+        self.add_abandoned(entries, now);
+    }
+
+    /// Returns the entry for a volume with samples of these times. The first ones may be in the bucket.
+    fn absent_entry(&self, key: VolumeKey, times: TimeRange) -> Abandoned {
+        let since = self.uploaded(&key.1, times).iter().last().map_or(times.mint, |blocks| blocks.maxt + 1);
+        new_entry(key, TimeRange::new(since, times.maxt))
     }
 
     /// Gives an entry to each volume that has the record of an absent receiver, and returns these volumes.
@@ -101,12 +149,12 @@ impl Ledger {
                 let key = (address.clone(), labels.clone(), Some(times.mint));
                 let is_stored = |entry: &Abandoned| {
                     entry.address == address
+                        && entry.is_lost_volume()
                         && entry.declaration >= unix_millis(record.last_seen)
                         && key_of(entry) == key
                 };
                 if !times.is_empty() && !self.abandoned.iter().any(is_stored) {
-                    let since = self.uploaded(labels, times).iter().last().map_or(times.mint, |blocks| blocks.maxt + 1);
-                    entries.push(new_entry(key.clone(), TimeRange::new(since, end)));
+                    entries.push(self.absent_entry(key.clone(), times));
                 }
                 let expiry = (record.state == State::Withdrawn).then(|| record.last_seen + self.expect_for);
                 recorded.insert(key, expiry);
@@ -134,7 +182,7 @@ impl Ledger {
         let own = own.filter(|(labels, _)| unseen.data.contains_key(&self.without_tenant(labels)));
         let start = own.map(|(_, times)| times.mint).min();
         // A volume that it has kept has its newest block too.
-        let Some(start) = start.filter(|start| *start < i64::MAX && ends.values().all(|end| end <= start)) else {
+        let Some(start) = start.filter(|start| *start < i64::MAX && ends.values().all(|end| end + 1 < *start)) else {
             return Vec::new();
         };
         let is_stored = |labels: &Labels, end: i64| {
@@ -162,7 +210,7 @@ impl Ledger {
         let times = TimeRange::new(own_start, entry.declaration);
         // Farview finds the start of a volume in another way than Thanos.
         let reaches_both_ends = |(start, last): (i64, Option<i64>)| {
-            let middle = times.mint.midpoint(times.maxt);
+            let middle = first.midpoint(times.maxt);
             start <= middle.min(first + CLOCK_TOLERANCE) && last > Some(middle)
         };
         self.present.values().any(|new| {
@@ -171,15 +219,20 @@ impl Ledger {
         })
     }
 
-    /// Returns the record for an entry, if this service has receivers or blocks with its labels. A ruler may be an endpoint of others too.
-    fn record_of_loss(&self, entry: &Abandoned) -> Option<Record> {
-        let labels = Labels::from_pairs(&entry.labels);
+    /// Returns the configured names of a receiver or store with the labels of a volume. A ruler may be an endpoint of other services too.
+    fn related_names(&self, labels: &Labels) -> Option<&Vec<String>> {
         let common = |labels: &Labels| self.without_tenant(labels).without(|name| self.is_replica_label(name));
         let is_related = |record: &&Record| match record.role() {
-            Role::Receive => record.data.keys().any(|own| common(own).includes(&common(&labels))),
-            _ => record.is_store() && record.data.contains_key(&labels),
+            Role::Receive => record.data.keys().any(|own| common(own).includes(&common(labels))),
+            _ => record.is_store() && record.data.contains_key(labels),
         };
-        let names = self.records().find(is_related)?.names.clone();
+        self.records().find(is_related).map(|record| &record.names)
+    }
+
+    /// Returns the record for an entry, if it is about the data of this service.
+    fn record_of_loss(&self, entry: &Abandoned) -> Option<Record> {
+        let labels = Labels::from_pairs(&entry.labels);
+        let names = self.related_names(&labels)?.clone();
         let times = TimeRange::new(entry.volume_start.unwrap_or(entry.since), entry.declaration);
         let uploaded = Some(TimeRange::new(times.mint, entry.since - 1)).filter(|times| !times.is_empty());
         let last_seen = SystemTime::UNIX_EPOCH + Duration::from_millis(entry.declaration.max(0).unsigned_abs());

@@ -652,6 +652,16 @@ fn each_volume_of_thanos_that_was_away_is_missing_after_a_restart_until_it_is_ba
         service.set("rulers", [up("r", ruler)]).set("ring", [thanos(mint)]);
         service
     };
+    // The service and the receiver restart together.
+    let mut running = Service::new();
+    running.set("ring", [thanos(START - DAY)]).wait(3 * HOUR);
+    assert_eq!(running.named(), NOTHING);
+    for start in [START - DAY, START - 2 * HOUR] {
+        assert_eq!(restarted(&running, start).between(START - DAY, START + DAY), NOTHING);
+    }
+    let mut emptied = restarted(&running, START + 3 * HOUR);
+    assert_eq!(emptied.between(START + 2 * HOUR, START + 2 * HOUR), ["lost-volume-old"]);
+    assert_eq!(restarted(emptied.wait(DAY), START + 3 * HOUR).between(START + 4 * HOUR, START + DAY), NOTHING);
     // The service restarts while the receiver is away.
     let mut first = Service::new();
     first.set("ring", [thanos(START - DAY)]).set("ring", [down("old")]).wait(MINUTE);
@@ -676,7 +686,8 @@ fn a_volume_stays_missing_if_farview_gets_the_address_of_thanos_without_it() {
     service.set("old", [thanos(&["edge/0"])]).wait(MINUTE);
     service.set("old", [up("old", EndpointInfo { shards, ..info("receive", &["edge"], START, i64::MAX) })]);
     assert_eq!(service.wait(HOUR).between(START - HOUR, START), ["lost-volume-old"]);
-    assert_eq!(service.ledger.abandoned().len(), 1, "the idle tenant was uploaded");
+    let open = service.ledger.abandoned().iter().filter(|entry| entry.returned.is_none());
+    assert_eq!(open.count(), 1, "the idle tenant was uploaded");
 }
 
 #[test]

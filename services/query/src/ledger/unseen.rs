@@ -203,7 +203,11 @@ impl Ledger {
         for record in previous.into_iter().filter(|record| record.shards.is_none() && record.state == State::Ended) {
             unseen.entry(record.address.clone()).or_insert(record);
         }
-        for record in unseen.values().filter(|record| self.declared_gone(&record.address).is_some()) {
+        let is_gone = |record: &&Record| {
+            self.declared_gone(&record.address).is_some()
+                || self.abandoned.iter().any(|one| one.address == record.address && one.declaration >= oldest)
+        };
+        for record in unseen.values().filter(is_gone) {
             known.extend(record.data.keys().flat_map(|labels| self.receiver_ids(labels)));
         }
         unseen.values_mut().for_each(|record| record.data.retain(|labels, _| !is_known(labels, known)));

@@ -3,7 +3,7 @@
 use crate::book::may_write;
 use crate::client::Client;
 use crate::clock::now;
-use crate::group::{Scope, Shared, correct_results};
+use crate::group::{Scope, Shared, correct_for_others};
 use crate::status::Board;
 use crate::status::kept::as_series;
 use farview_bootstrap::JsonMethod;
@@ -89,7 +89,7 @@ async fn corrections(client: Arc<Client>, rules: Vec<(Scope, usize)>, times: Tim
     for (scope, number) in rules {
         let offset = scope.board.book.groups[scope.number].query_offset;
         let last = times.maxt.saturating_add(offset);
-        if !correct_results(&scope, number, last).await {
+        if !correct_for_others(&scope, number, last).await {
             return None;
         }
         let status = scope.board.rules[number].as_ref()?.lock();

@@ -132,6 +132,7 @@ impl RuleRun {
         {
             let returned = inputs::affected(self.entry(scope), &cause.missing_inputs).patterns().to_vec();
             Box::pin(self.correct_early_results(scope, cause.since, returned)).await;
+            Box::pin(self.recheck_ends_until(scope, cause.since, cause.since)).await;
         }
         for ((time, answer), mut missing_inputs) in times.into_iter().zip(answers).zip(missing_inputs) {
             let result = answer.map(|answer| {

@@ -20,6 +20,7 @@ use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange, is_stale_nan};
 use farview_rules::{AffectedResults, Sample};
+use farview_storeapi::SenderInfo;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use tokio::time::timeout;
@@ -114,10 +115,19 @@ async fn correct_inputs(scope: &Scope, reader: usize, last: i64) -> Option<Vec<M
     Some(through_producers(scope, reader, &missing_inputs))
 }
 
-/// Corrects the results of the recording rule `number` and its inputs up to its evaluation time `last`. Returns whether it had all data.
-pub(crate) async fn correct_results(scope: &Scope, number: usize, last: i64) -> bool {
+/// Like [`correct_rules`], for the recording rule `number` and its inputs. `last` is one of its evaluation times.
+pub(super) async fn correct_results(scope: &Scope, number: usize, last: i64) -> Option<Vec<MissingInput>> {
     let numbers = [recorders(&scope.board.book, number), vec![number]].concat();
-    Box::pin(correct_rules(scope, numbers, last)).await.is_some_and(|missing_inputs| missing_inputs.is_empty())
+    Some(through_producers(scope, number, &Box::pin(correct_rules(scope, numbers, last)).await?))
+}
+
+/// Does that for a reader in another ruler. Returns false if all results may lack corrections. The query of the reader tells it of other
+/// missing data, and the results of a late sender are corrected when it has delivered.
+pub(crate) async fn correct_for_others(scope: &Scope, number: usize, last: i64) -> bool {
+    let Some(missing_inputs) = correct_results(scope, number, last).await else { return false };
+    let others = missing_inputs.iter().filter(|input| !input.pattern.source.starts_with(SenderInfo::COMPONENT));
+    !inputs::affected(&scope.board.book.rules[number], others.filter(|input| input.waiting_metric().is_none()))
+        .is_total()
 }
 
 /// Describes the past results that a rule reads, while their backlog is arriving. Answers no longer mention the silence then, and the results

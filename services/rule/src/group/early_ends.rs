@@ -6,6 +6,8 @@
 //! For example, the last scrape of `west` is that of 12:00:00. Its rate of errors falls below the threshold at 12:00:20. The evaluation at
 //! 12:00:50 gets the info that `west` is late, and reopens the alert. Alertmanager would have resolved it at 12:01:25.
 //!
+//! A pending alert gets its start back when the sender has delivered, because the rule then evaluates the times before the silence again.
+//!
 //! A shorter silence is never reported. So the ruler also evaluates the time of each such end again, when these samples have arrived.
 //!
 //! The invariant: an alert is resolved in Alertmanager only after its end has been confirmed, and no silence has been reported for that time.
@@ -16,9 +18,10 @@ use super::evaluation::evaluate;
 use super::rule::RuleRun;
 use super::scope::Scope;
 use super::unanswered::{NOTICED_WITHIN, Rules, just_resolved};
-use crate::client::missing_input::MissingInput;
+use crate::client::missing_input::{MissingInput, RESULTS};
 use crate::clock::now;
 use crate::notifier::late::USUAL_LATENESS;
+use crate::status::gaps::Gap;
 use farview_model::rules::AlertState;
 use farview_model::{Labels, TimeRange};
 use farview_rules::{AffectedResults, Alert, Notification, RuleState, Strategy};
@@ -44,9 +47,11 @@ impl RuleRun {
 
     /// Returns the alerts that the evaluation for the time `t` could end too early.
     pub(super) fn alerts_to_recheck(&self, scope: &Scope, t: i64) -> Vec<Alert> {
-        let is_recent = now() - t < NOTICED_WITHIN;
-        let applies =
-            is_recent && self.state.alerts().next().is_some() && has_senders(scope) && self.may_be_early(scope);
+        let applies = now() - t < NOTICED_WITHIN
+            && self.state.alerts().next().is_some()
+            && has_senders(scope)
+            && self.may_be_early(scope)
+            && !Rules::behind(scope, self.number).may_lag(scope);
         self.state.alerts().filter(|_| applies).cloned().collect()
     }
 
@@ -61,7 +66,15 @@ impl RuleRun {
 
     /// Continues the alerts whose end was only due to late samples. `t` is the time that is evaluated next.
     pub(super) async fn recheck_ends(&mut self, scope: &Scope, t: i64) {
-        while let Some(end) = self.recent_ends.keys().next().copied().filter(|end| t - end >= NOTICED_WITHIN) {
+        // With `abort`, that waits until the data are back.
+        if scope.group().strategy != Strategy::Abort || !self.is_stalled() {
+            self.recheck_ends_until(scope, t - NOTICED_WITHIN, t).await;
+        }
+    }
+
+    /// Does that for the ends up to the time `last`.
+    pub(super) async fn recheck_ends_until(&mut self, scope: &Scope, last: i64, t: i64) {
+        while let Some(end) = self.recent_ends.keys().next().copied().filter(|end| *end <= last) {
             let times = Vec::from_iter(scope.group().schedule.times(end, t - 1).take(MAX_STEPS as usize));
             let found = timeout(scope.time_for_second_query(), Box::pin(self.active_at(scope, &times))).await;
             let found = found.unwrap_or_default();
@@ -89,6 +102,24 @@ impl RuleRun {
         all
     }
 
+    /// Remembers since when the senders of a gap are missing, or the results of other rulers.
+    pub(super) fn note_silences(&mut self, gap: &Gap) {
+        let is_of_sender = |source: &str| source.starts_with(SenderInfo::COMPONENT) || source == RESULTS;
+        for pattern in gap.affected.patterns().iter().filter(|pattern| is_of_sender(&pattern.source)) {
+            self.silent_since.entry(pattern.clone()).or_insert(gap.first);
+        }
+    }
+
+    /// Has the times before the silence of the `returned` sources evaluated again. A pending alert may have ended then for lack of samples.
+    pub(super) fn replay_before_silences(&mut self, scope: &Scope, returned: &[Arc<str>]) {
+        let ended = Vec::from_iter(self.silent_since.extract_if(.., |pattern, _| returned.contains(&pattern.source)));
+        let Some(first) = ended.iter().map(|(_, first)| *first).min() else { return };
+        let has_hold = self.state.rule().alerting.as_ref().is_some_and(|alerting| alerting.hold > 0);
+        if has_hold && has_senders(scope) && self.may_be_early(scope) {
+            self.replay_since(scope, first - NOTICED_WITHIN, ended.into_iter().map(|(pattern, _)| pattern).collect());
+        }
+    }
+
     /// Puts off the end of the alerts that the evaluation for the time `t` has resolved, if a later one may reopen them.
     pub(super) fn hold_early_ends(&self, scope: &Scope, t: i64, alerts: &[Notification]) {
         let group = scope.group();
@@ -102,7 +133,7 @@ impl RuleRun {
         }
     }
 
-    /// Continues the `affected` alerts that have just ended, if a missing sender had not delivered the samples for that.
+    /// Reopens the `affected` alerts that have just ended, if a missing sender had not delivered the samples for that.
     pub(super) fn reopen_early_ends(
         &mut self,
         scope: &Scope,
@@ -116,21 +147,13 @@ impl RuleRun {
             None => input.pattern.source.starts_with(SenderInfo::COMPONENT).then_some(input.complete_until),
         };
         let Some(delivered) = missing_inputs.iter().filter_map(delivered).min() else { return };
-        let is_early = |alert: &Alert, end: i64| {
+        let is_early = |alert: &&Alert| {
             affected.affects(&alert.labels)
                 && !self.affected.affects(&alert.labels)
-                && delivered < Some(end - scope.group().query_offset)
+                && delivered < alert.resolved_at.map(|end| end - scope.group().query_offset)
         };
-        let mut pending = Vec::new();
-        for (end, alerts) in &mut self.recent_ends {
-            pending.extend(alerts.extract_if(.., |alert| alert.state == AlertState::Pending && is_early(alert, *end)));
-        }
-        let resolved = just_resolved(&self.state, scope, t);
-        let early = resolved.filter(|alert| alert.resolved_at.is_some_and(|end| is_early(alert, end)));
-        let early = Vec::from_iter(early.cloned());
-        if !pending.is_empty() || !early.is_empty() && self.may_be_early(scope) {
-            // The oldest one has the start of the alert.
-            pending.into_iter().rev().for_each(|alert| self.state.take_back(alert));
+        let early = Vec::from_iter(just_resolved(&self.state, scope, t).filter(is_early).cloned());
+        if !early.is_empty() && self.may_be_early(scope) {
             early.into_iter().for_each(|alert| self.state.reopen(alert));
             let mut status = self.status.lock();
             status.alerts = self.state.alerts().cloned().collect();

@@ -9,6 +9,7 @@
 //! The invariant: a result that a noticed silence has made wrong is announced. From that, each process corrects it for its readers.
 
 use super::corrections::correct_results;
+use super::inputs;
 use super::rule::RuleRun;
 use super::scope::Scope;
 use super::unanswered::NOTICED_WITHIN;
@@ -35,13 +36,15 @@ impl RuleRun {
             // An earlier attempt may have lacked the sender that has just returned.
             corrections.waiting = None;
         }
-        let is_checked = timeout(scope.time_for_second_query(), correct_results(scope, self.number, last)).await;
+        let missing = timeout(scope.time_for_second_query(), correct_results(scope, self.number, last)).await;
+        let unknown = missing.ok().flatten().map(|missing| inputs::affected(self.entry(scope), &missing));
         for sender in &senders {
+            let is_checked = unknown.as_ref().is_some_and(|unknown| !unknown.affects(&sender.labels));
             let status = self.status.lock();
             let wrong = status.corrections.between(times.mint, last).filter(|sample| sender.matches(&sample.labels));
             let wrong = wrong.map(|sample| TimeRange::new(sample.t - 1, sample.t)).reduce(TimeRange::union);
-            let unknown = TimeRange::new(times.mint - group.query_offset, last - group.query_offset);
-            let Some(wrong) = (if is_checked == Ok(true) { wrong } else { Some(unknown) }) else { continue };
+            let all = TimeRange::new(times.mint - group.query_offset, last - group.query_offset);
+            let Some(wrong) = (if is_checked { wrong } else { Some(all) }) else { continue };
             let entry = Abandoned::of_early_results(&sender.labels, wrong);
             let text = notice::late_backlog(&entry.address, wrong, wrong.maxt).text;
             tracing::warn!(group = group.id, rule = self.state.rule().name, source = &*sender.source, "{text}");

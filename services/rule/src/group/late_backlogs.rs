@@ -69,14 +69,8 @@ impl RuleRun {
         self.backlogs_until = arrival.maxt;
         if let Some(times) = scope.shared.client.late_backlogs.times(arrival) {
             let first = (times.mint + group.query_offset).max(cursor - MAX_BACKLOG_AGE);
-            // A pending alert may have ended for lack of these samples. Only the times before tell its start.
-            let hold = entry.rule.alerting.as_ref().map_or(0, |alerting| alerting.hold.min(MAX_BACKLOG_AGE));
-            let first = group.schedule.next(first - hold);
-            let earlier = if self.gaps.is_empty() { TimeRange::EMPTY } else { self.backlog_times };
-            self.backlog_times = earlier.union(TimeRange::new(first, cursor));
-            self.add_gap(scope, Gap::new(first, cursor, AffectedResults::total(SOURCE)));
+            self.replay_since(scope, first, AffectedResults::total(SOURCE));
             self.has_late_backlog = true;
-            self.replays.entry(first).or_insert_with(|| self.state.rewound(first));
         }
     }
 

@@ -213,7 +213,9 @@ impl RuleRun {
         for (at, StoredGap { pattern, before, .. }) in starts.iter().enumerate() {
             affected = affected.union(&AffectedResults::from_iter([pattern.clone()]));
             let last = starts.get(at + 1).map_or(cursor, |next| cursor.min(next.before + shift));
-            self.add_gap(scope, Gap::new(schedule.next(before + shift), schedule.latest(last), affected.clone()));
+            let gap = Gap::new(schedule.next(before + shift), schedule.latest(last), affected.clone());
+            self.note_silences(&gap);
+            self.add_gap(scope, gap);
         }
         affected
     }

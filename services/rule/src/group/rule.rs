@@ -18,7 +18,7 @@ use crate::results::old_series::OldSeries;
 use crate::status::gaps::{Gap, Gaps};
 use crate::status::{Attempt, Health, Incomplete, RuleStatus, Visible};
 use farview_model::{Labels, TimeRange, is_stale_nan};
-use farview_rules::{AffectedResults, Alert, Output, Rule, RuleState, Sample, Strategy};
+use farview_rules::{AffectedResults, Alert, Output, Pattern, Rule, RuleState, Sample, Strategy};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -133,12 +133,14 @@ pub(crate) struct RuleRun {
     pub(super) deferred_since: Option<i64>,
     /// The time up to which it has got gaps for the [late backlogs](super::late_backlogs), in ms.
     pub(super) backlogs_until: i64,
-    /// The times of the last of these gaps.
+    /// The times of the last gaps that it [evaluates again](Self::replay_since).
     pub(super) backlog_times: TimeRange,
     /// Whether such a gap is new. It is filled before the present, in which a pending alert could fire although it had healed.
     pub(super) has_late_backlog: bool,
     /// The alerts that may have [ended too early](super::early_ends), by the times of their ends.
     pub(super) recent_ends: BTreeMap<i64, Vec<Alert>>,
+    /// The first time at which each of the missing senders has had a gap, in ms.
+    pub(super) silent_since: BTreeMap<Pattern, i64>,
     is_slow: bool,
     /// The time since which each answer may have had a part of a write request, in ms.
     parts_since: Option<i64>,
@@ -186,6 +188,7 @@ impl RuleRun {
             backlog_times: TimeRange::EMPTY,
             has_late_backlog: false,
             recent_ends: BTreeMap::new(),
+            silent_since: BTreeMap::new(),
             is_slow: false,
             parts_since: None,
         }
@@ -351,6 +354,7 @@ impl RuleRun {
         let sources = self.affected.patterns().iter().map(|pattern| &pattern.source);
         let returned: Vec<_> =
             sources.filter(|source| affected.patterns().iter().all(|one| one.source != **source)).cloned().collect();
+        self.replay_before_silences(scope, &returned);
         if may_catch_up
             || pass.may_catch_up && (!returned.is_empty() || self.keeps_order(scope)) && !self.gaps.is_empty()
         {
@@ -460,7 +464,9 @@ impl RuleRun {
         let entry = self.entry(scope);
         let schedule = scope.group().schedule;
         self.skip(scope, schedule.previous(t), false);
-        self.add_gap(scope, Gap::new(t, t, with_labels));
+        let gap = Gap::new(t, t, with_labels);
+        self.note_silences(&gap);
+        self.add_gap(scope, gap);
         self.first_time.get_or_insert(t);
         scope.metrics.evaluations.inc();
         let mut status = self.status.lock();
@@ -600,6 +606,16 @@ impl RuleRun {
         if is_alerting {
             self.gaps.limit(1);
         }
+    }
+
+    /// Has an alerting rule evaluate the times from `first` on again. The times before these tell the start of its pending alerts.
+    pub(super) fn replay_since(&mut self, scope: &Scope, first: i64, affected: AffectedResults) {
+        let Some((cursor, alerting)) = self.cursor().zip(self.state.rule().alerting.as_ref()) else { return };
+        let first = scope.group().schedule.next(first - alerting.hold.min(MAX_BACKLOG_AGE));
+        let earlier = if self.gaps.is_empty() { TimeRange::EMPTY } else { self.backlog_times };
+        self.backlog_times = earlier.union(TimeRange::new(first, cursor));
+        self.add_gap(scope, Gap::new(first, cursor, affected));
+        self.replays.entry(first).or_insert_with(|| self.state.rewound(first));
     }
 
     /// Moves the cursor to `until` without evaluating the times before. Returns whether there were any.

@@ -144,6 +144,12 @@ impl<'a> Rules<'a> {
             || self.all.iter().any(|entry| entry.rule.query.contains("timestamp("))
     }
 
+    /// Returns whether they read results that may be stored with a longer offset. A later query for the same time then gets newer ones.
+    pub(super) fn may_lag(&self, scope: &Scope) -> bool {
+        let offset = |entry: &&RuleEntry| scope.board.book.groups[entry.group].query_offset;
+        self.reads_other_ruler || self.all.iter().map(offset).max() > Some(scope.group().query_offset)
+    }
+
     fn keeps(&self, label: &str) -> bool {
         self.all.iter().all(|entry| entry.kept.keeps(label))
     }

@@ -95,7 +95,7 @@ fn counter(all: &Aggregated, remainder: Remainder<'_>, range: TimeRange) -> Resu
     all.counter.iter().try_for_each(|chunk| chunk.decode_counter(removed, &mut before))?;
     if totals.timestamps.first() == Some(&range.mint) && is_cut {
         let previous = before.values.last().copied().unwrap_or(f64::NAN);
-        let edges = edges::of_floats(all, range.mint)?;
+        let edges = edges::after_deletion(all, range.mint)?;
         begin((&mut totals.timestamps, &mut totals.values), start, edges, previous);
     } else if totals.histogram_timestamps.first() == Some(&range.mint)
         && let Some(previous) = before.histograms.pop()
@@ -108,7 +108,7 @@ fn counter(all: &Aggregated, remainder: Remainder<'_>, range: TimeRange) -> Resu
         begin((&mut totals.histogram_timestamps, &mut totals.histograms), start, edges, previous);
     }
     if let Some(t) = totals.timestamps.last().copied().filter(|_| !has_end) {
-        totals.push(t, edges::of_floats(all, t)?.map_or(f64::NAN, |edges| edges.last));
+        totals.push(t, edges::last_value(all, t)?.unwrap_or(f64::NAN));
     } else if let Some(t) = totals.histogram_timestamps.last().copied().filter(|_| !has_end) {
         of_histograms(t)?.into_iter().for_each(|edges| totals.push_histogram(t, edges.last));
     }
@@ -216,19 +216,23 @@ mod tests {
         #[test]
         fn a_deleted_sample_leaves_no_growth(
             (first, length, wrong_at) in (0..300_i64, 1..4_i64, 0..5_usize),
-            wrong in proptest::sample::select(vec![0.0, 17.0, 1e9, 1e19, f64::INFINITY]),
+            wrong in proptest::sample::select(vec![0.0, 17.0, 1e9, 1e19, f64::INFINITY, -1e9, f64::NEG_INFINITY]),
+            is_repeated: bool,
             reset_at in 1..3_000_usize,
         ) {
             let level = |minute: usize| if minute < reset_at { 1_000 + minute * 3 } else { 1 + (minute - reset_at) * 3 };
             let mut values = Vec::from_iter((0..1_600).map(|minute| level(minute) as f64));
             values[(first + length - 1) as usize * 5 + wrong_at] = wrong;
+            if is_repeated {
+                values[(first + length - 1) as usize * 5 + (wrong_at + 2) % 5] = wrong;
+            }
             let is_beside = (first - 1..=first + length).contains(&(reset_at as i64 / 5));
             let [expected, found] = growths(&values, first..first + length, false);
             // The first raw value of a window with a reset is an estimate.
             // So is the last one, if the totals are too large.
-            let tolerance = if is_beside || wrong > 1e9 { 15.0 } else { 0.0 };
+            let tolerance = if is_beside || !(0.0..=1e9).contains(&wrong) { 15.0 } else { 0.0 };
             proptest::prop_assert!((expected - found).abs() <= tolerance, "{expected} {found}");
-            values.iter_mut().for_each(|value| *value = value.min(1e19));
+            values.iter_mut().for_each(|value| *value = value.clamp(0.0, 1e19));
             let [expected, found] = growths(&values, first..first + length, true);
             proptest::prop_assert!(is_beside || (expected - found).abs() <= 15.0, "histograms: {expected} {found}");
         }

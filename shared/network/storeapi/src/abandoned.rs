@@ -10,8 +10,6 @@ use std::collections::BTreeMap;
 
 /// Maximum number of entries in a list. The oldest ones are dropped.
 const MAX_ENTRIES: usize = 1_000;
-/// Maximum number of entries about early results, and of those about volumes that are back. Each outage can add some.
-const MAX_OF_OUTAGES: usize = 300;
 /// Time for which an entry waits for the return of its data, in ms.
 const AWAITED_FOR: i64 = 30 * 24 * 3_600_000;
 
@@ -39,6 +37,13 @@ impl Abandoned {
     /// The component of an entry about the volume of a receiver of Thanos that is away. Its samples from `since` to `declaration` are still
     /// expected. `returned` equals `since` when the volume is back, or was declared gone.
     pub const LOST_VOLUME: &'static str = "lost volume";
+
+    /// The component of an entry about the volume of a receiver of Thanos that has answered at the time `declaration`. It is `returned`
+    /// when a query service has seen that change.
+    pub const USED_VOLUME: &'static str = "used volume";
+
+    /// Maximum number of entries about early results, of open ones about used volumes, and of closed ones about volumes.
+    pub const MAX_OF_KIND: usize = 250;
 
     /// Creates the entry for some of the [`SenderInfo::EARLY_RESULTS`]. It has whole minutes, so that the rules of an outage share it.
     pub fn of_early_results(labels: &Labels, times: TimeRange) -> Self {
@@ -70,10 +75,13 @@ impl Abandoned {
         let rank = |one: &Self| (Reverse(one.returned), one.since, Reverse(one.volume_start));
         list.sort_by(|a, b| a.key().cmp(&b.key()).then(rank(a).cmp(&rank(b))));
         list.dedup_by(|a, b| a.key() == b.key());
-        let mut room = 0..MAX_OF_OUTAGES;
-        list.retain(|one| !SenderInfo::names_early_results(&one.address) || room.next().is_some());
-        let mut room = 0..MAX_OF_OUTAGES;
-        list.retain(|one| !one.is_lost_volume() || one.returned.is_none() || room.next().is_some());
+        let is_closed_volume =
+            |one: &Self| one.returned.is_some() && (one.is_lost_volume() || one.component == Self::USED_VOLUME);
+        // They come and go by themselves, and must leave room for the declarations.
+        for is_of_kind in [|one: &Self| SenderInfo::names_early_results(&one.address), is_closed_volume] {
+            let mut room = 0..Self::MAX_OF_KIND;
+            list.retain(|one| !is_of_kind(one) || room.next().is_some());
+        }
         list.truncate(MAX_ENTRIES);
     }
 

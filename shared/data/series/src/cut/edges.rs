@@ -33,35 +33,57 @@ fn decode(chunk: Option<&Chunk>, until: i64) -> Result<Samples, ChunkError> {
     Ok(samples)
 }
 
-/// Returns the edges of a window with these extremes. `previous` is the last raw value before it, and `growth` counts from there.
-fn of_window((min, max): (f64, f64), previous: f64, growth: f64, tolerance: f64) -> Edges<f64> {
+/// Returns the last raw value of a window with these extremes. `previous` is the one before it, and `growth` counts from there.
+fn last_of_window((min, max): (f64, f64), previous: f64, growth: f64, tolerance: f64) -> f64 {
     let has_dropped = min < previous - tolerance;
     // After one reset, this is the last raw value.
     let excess = growth - (max - previous);
     let begins_with_reset = has_dropped && (growth - max).abs() <= tolerance;
     let has_reset = has_dropped || excess > tolerance && excess >= min - tolerance;
     if begins_with_reset || !has_reset {
-        return Edges { first: min, last: max, total: max };
+        return max;
     }
-    // The maximum stands for the first value, because `previous` may be a wrong sample.
-    let last = if previous > max { growth - max } else { excess }.max(min).min(max);
-    Edges { first: max, last, total: max + last }
+    if previous > max { growth - max } else { excess }.max(min).min(max)
 }
 
-/// Returns the edges of the window at the time `t`, if the chunk has the extremes.
-pub(super) fn of_floats(all: &Aggregated, t: i64) -> Result<Option<Edges<f64>>, ChunkError> {
+/// Returns the edges of the first window after a deleted time, if the chunk has the extremes. `t` is its time. The deleted samples may be
+/// wrong in any way, so only the next window tells whether this one has a reset.
+pub(super) fn after_deletion(all: &Aggregated, t: i64) -> Result<Option<Edges<f64>>, ChunkError> {
+    let totals = decode(all.counter.as_ref(), i64::MAX)?;
+    let lowest = decode(all.min.as_ref(), i64::MAX)?;
+    let highest = decode(all.max.as_ref(), i64::MAX)?;
+    let at = lowest.timestamps.binary_search(&t).ok().filter(|_| lowest.timestamps == highest.timestamps);
+    let own = totals.timestamps.partition_point(|time| *time < t);
+    let Some((at, total)) = at.zip(totals.values.get(own)) else { return Ok(None) };
+    let min = lowest.values[at];
+    let max = highest.values[at];
+    let tolerance = total.abs() * ROUNDING;
+    // After the last window, the counter has its last raw value.
+    let last = totals.values.get(own + 1).and_then(|next| match highest.values.get(at + 1) {
+        Some(next_max) => Some(next_max - (next - total)).filter(|last| *last <= lowest.values[at + 1] + tolerance),
+        None => Some(*next),
+    });
+    // After a reset, the maximum stands for the first value.
+    Ok(Some(match last.filter(|last| (min - tolerance..max - tolerance).contains(last)) {
+        Some(last) => Edges { first: max, last, total: max + last },
+        None => Edges { first: min, last: max, total: max },
+    }))
+}
+
+/// Returns the last raw value of the window at the time `t`, if the chunk has the extremes.
+pub(super) fn last_value(all: &Aggregated, t: i64) -> Result<Option<f64>, ChunkError> {
     let totals = decode(all.counter.as_ref(), t)?;
     let lowest = decode(all.min.as_ref(), t)?;
     let highest = decode(all.max.as_ref(), t)?;
     let Some(&first) = totals.values.first().filter(|_| lowest.timestamps.last() == Some(&t)) else { return Ok(None) };
-    let mut edges = Edges { first, last: first, total: first };
+    let mut last = first;
     let mut previous_total = first;
     for (time, (min, max)) in lowest.timestamps.iter().zip(lowest.values.iter().zip(&highest.values)) {
         let Some(&total) = totals.values.get(totals.timestamps.partition_point(|other| other < time)) else { break };
-        edges = of_window((*min, *max), edges.last, total - previous_total, total.abs() * ROUNDING);
+        last = last_of_window((*min, *max), last, total - previous_total, total.abs() * ROUNDING);
         previous_total = total;
     }
-    Ok((lowest.timestamps == highest.timestamps && edges.total.is_finite()).then_some(edges))
+    Ok((lowest.timestamps == highest.timestamps && last.is_finite()).then_some(last))
 }
 
 /// Returns the counter of the windows in `kept`, computed from their extremes, if a deleted total has left too few digits for their growth. It
@@ -76,7 +98,9 @@ pub(super) fn rebuilt(all: &Aggregated, kept: TimeRange, start: i64) -> Result<O
     };
     let max = highest.values[first];
     let before = &totals.values[..totals.timestamps.partition_point(|t| *t < kept.mint)];
-    if before.iter().all(|total| total.is_nan() || total * ROUNDING < max.max(1.0) * MAX_ERROR) {
+    let mut earlier = before.iter().chain(&lowest.values[..first]).chain(&highest.values[..first]);
+    // A negative sample lets a total fall, which a coarser resolution takes for a further reset.
+    if earlier.all(|value| value.is_nan() || (0.0..max.max(1.0) * MAX_ERROR).contains(&(value * ROUNDING))) {
         return Ok(None);
     }
     let mut counter = Samples::default();
