@@ -102,9 +102,9 @@ impl Ledger {
             let key = key_of(entry);
             used.remove(&key);
             let is_inherited = entry.declaration < started && !previous.contains(&key);
-            if self.used_volumes.contains(&key)
-                || !previous.contains(&key) && !(is_inherited && self.related_names(&key.1).is_some())
-            {
+            // Other entries are those of the receivers of other services.
+            let is_own = previous.contains(&key) || is_inherited && self.related_names(&key.1).is_some();
+            if self.used_volumes.contains(&key) || !is_own {
                 open += 1;
                 continue;
             }

@@ -264,6 +264,7 @@ impl RuleRun {
 
     /// Fills the times up to `last` of [`Self::ready_gap`].
     pub(super) async fn fill(&mut self, scope: &Scope, last: i64) {
+        self.replay_before_silences(scope);
         let Some(gap) = self.ready_gap(scope).filter(|gap| gap.first <= last).cloned() else { return };
         let rule = Arc::clone(self.state.rule());
         let schedule = scope.group().schedule;

@@ -15,6 +15,7 @@
 use super::catch_up::MAX_STEPS;
 use super::corrections::recheck_inputs;
 use super::evaluation::evaluate;
+use super::inputs;
 use super::rule::RuleRun;
 use super::scope::Scope;
 use super::unanswered::{NOTICED_WITHIN, Rules, just_resolved};
@@ -24,7 +25,7 @@ use crate::notifier::late::USUAL_LATENESS;
 use crate::status::gaps::Gap;
 use farview_model::rules::AlertState;
 use farview_model::{Labels, TimeRange};
-use farview_rules::{AffectedResults, Alert, Notification, RuleState, Strategy};
+use farview_rules::{AffectedResults, Alert, Notification, Pattern, RuleState, Strategy};
 use farview_storeapi::SenderInfo;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -110,9 +111,15 @@ impl RuleRun {
         }
     }
 
-    /// Has the times before the silence of the `returned` sources evaluated again. A pending alert may have ended then for lack of samples.
-    pub(super) fn replay_before_silences(&mut self, scope: &Scope, returned: &[Arc<str>]) {
-        let ended = Vec::from_iter(self.silent_since.extract_if(.., |pattern, _| returned.contains(&pattern.source)));
+    /// Has the times before a silence evaluated again, when its source has returned and the rules that it reads have corrected these. A pending
+    /// alert may have ended then for lack of samples.
+    pub(super) fn replay_before_silences(&mut self, scope: &Scope) {
+        let is_over = |pattern: &Pattern, first: &mut i64| {
+            let of_inputs = inputs::missing_inputs(scope, self.number, *first, false);
+            let mut missing = self.affected.patterns().iter().chain(of_inputs.iter().map(|input| &input.pattern));
+            missing.all(|other| other.source != pattern.source)
+        };
+        let ended = Vec::from_iter(self.silent_since.extract_if(.., is_over));
         let Some(first) = ended.iter().map(|(_, first)| *first).min() else { return };
         let has_hold = self.state.rule().alerting.as_ref().is_some_and(|alerting| alerting.hold > 0);
         if has_hold && has_senders(scope) && self.may_be_early(scope) {

@@ -354,7 +354,6 @@ impl RuleRun {
         let sources = self.affected.patterns().iter().map(|pattern| &pattern.source);
         let returned: Vec<_> =
             sources.filter(|source| affected.patterns().iter().all(|one| one.source != **source)).cloned().collect();
-        self.replay_before_silences(scope, &returned);
         if may_catch_up
             || pass.may_catch_up && (!returned.is_empty() || self.keeps_order(scope)) && !self.gaps.is_empty()
         {
@@ -377,6 +376,7 @@ impl RuleRun {
         let is_evaluated = !affected.is_total() && unseen.is_empty();
         missing_inputs.extend(unseen);
         self.affected = affected;
+        self.replay_before_silences(scope);
         match &applied {
             Ok(_) if missing_inputs.is_empty() => self.status.lock().health = Health::Ok,
             Ok(_) => {

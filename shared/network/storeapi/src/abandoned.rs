@@ -86,7 +86,7 @@ impl Abandoned {
     }
 
     fn key(&self) -> impl Ord {
-        (Reverse(self.declaration), &self.address, &self.labels)
+        (Reverse(self.declaration), &self.address, &self.labels, &self.component)
     }
 
     /// Converts the protobuf message.
