@@ -44,7 +44,9 @@ async fn an_alert_in_another_ruler_gets_the_incident_of_a_late_backlog() {
     let of_query = addresses();
     let group = |rules: &str| format!("groups: [{{name: a, query_offset: 3m, rules: [{rules}]}}]");
     let records = group("{record: 'instance:failed', expr: 'max by (cluster, instance) (failed or 0 * up)'}");
-    let sums = group("{record: failures, expr: 'sum by (cluster) (instance:failed)'}");
+    // Its own alert with that name does not stand for that of the next ruler.
+    let sums =
+        group("{record: failures, expr: 'sum by (cluster) (instance:failed)'}, {alert: Failed, expr: failures > 0}");
     let alerts = group("{alert: Failed, expr: 'max_over_time(failures[5s]) > 0'}");
     let rulers = [
         ruler(dir, ("records", "ruler"), &records, of_query.0, &inbox).await,
@@ -58,7 +60,7 @@ async fn an_alert_in_another_ruler_gets_the_incident_of_a_late_backlog() {
     }
     let failed = ones(end + 5_000, last).map(|(time, _)| (time, f64::from(time == end + 5_000)));
     push(&url, &[series("", "up", "cut-off", ones(end + 5_000, last)), series("", "failed", "cut-off", failed)]).await;
-    let alert = arrival(&inbox, "Failed", 0, Received::is_firing).await;
+    let alert = arrival(&inbox, "Failed", 0, |alert| alert.is_firing() && alert.labels["ruler"] == "alerts").await;
     assert!((5_000..10_000).contains(&(alert.starts_at - 180_000 - end)), "{alert:?}");
 }
 

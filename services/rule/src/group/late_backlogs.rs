@@ -39,7 +39,10 @@ impl StoredAlerts {
 
     /// Returns whether some process has sent this start of an alert, or the alert that has this end.
     pub(super) fn has(&self, scope: &Scope, alert: &Notification) -> bool {
-        let was_firing = |time| self.firing.contains(&(time, self.key(&alert.labels)));
+        // In the journal, the labels of this ruler replace those that an alert has from the series of another one.
+        let is_in_journal = scope.shared.history.recent.is_some();
+        let key = self.key(&if is_in_journal { alert.labels.with(&self.added) } else { alert.labels.clone() });
+        let was_firing = |time| self.firing.contains(&(time, key.clone()));
         if !alert.resolved {
             return was_firing(alert.starts_at);
         }
