@@ -30,17 +30,33 @@ fn ones(first: i64, last: i64) -> impl Iterator<Item = (i64, f64)> {
     scrapes(first, last).into_iter().map(|time| (time, 1.0))
 }
 
+/// Time for which the samples go on after a node was cut off, in ms.
+const AFTER_CUT: i64 = 9 * 60_000;
+
+/// Starts receivers with two nodes, of which one is cut off. Returns them with the URL for remote write, and the time of its last scrape.
+/// Rules with an offset of 3 minutes reach that time in 15 to 30 seconds.
+async fn cut_off_node(dir: &Path) -> (Farview, String, i64) {
+    let (receiver, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    let end = (now() - 150_000) / 15_000 * 15_000;
+    let first = end - 20 * 60_000;
+    let healthy = series("", "up", "healthy", ones(first, end + AFTER_CUT));
+    push(&url, &[series("", "up", "cut-off", ones(first, end)), healthy]).await;
+    (receiver, url, end)
+}
+
+/// Pushes the backlog of that node. Its first scrape has an incident.
+async fn push_incident(url: &str, end: i64) {
+    let backlog = || ones(end + 5_000, end + AFTER_CUT);
+    let failed = backlog().map(|(time, _)| (time, f64::from(time == end + 5_000)));
+    push(url, &[series("", "up", "cut-off", backlog()), series("", "failed", "cut-off", failed)]).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_alert_in_another_ruler_gets_the_incident_of_a_late_backlog() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let inbox = Inbox::start(None).await.unwrap();
-    let (receiver, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
-    // The rulers reach this time in 15 to 30 seconds.
-    let end = (now() - 150_000) / 15_000 * 15_000;
-    let last = end + 9 * 60_000;
-    let first = end - 20 * 60_000;
-    push(&url, &[series("", "up", "cut-off", ones(first, end)), series("", "up", "healthy", ones(first, last))]).await;
+    let (receiver, url, end) = cut_off_node(dir).await;
     let of_query = addresses();
     let group = |rules: &str| format!("groups: [{{name: a, query_offset: 3m, rules: [{rules}]}}]");
     let records = group("{record: 'instance:failed', expr: 'max by (cluster, instance) (failed or 0 * up)'}");
@@ -58,8 +74,7 @@ async fn an_alert_in_another_ruler_gets_the_incident_of_a_late_backlog() {
         let has_passed = format!("timestamp(failures) > {}", end / 1_000 + seconds);
         query.until(&has_passed, &[], "results without the agent", |answer| !answer.vector().is_empty()).await.unwrap();
     }
-    let failed = ones(end + 5_000, last).map(|(time, _)| (time, f64::from(time == end + 5_000)));
-    push(&url, &[series("", "up", "cut-off", ones(end + 5_000, last)), series("", "failed", "cut-off", failed)]).await;
+    push_incident(&url, end).await;
     let alert = arrival(&inbox, "Failed", 0, |alert| alert.is_firing() && alert.labels["ruler"] == "alerts").await;
     assert!((5_000..10_000).contains(&(alert.starts_at - 180_000 - end)), "{alert:?}");
 }
@@ -126,11 +141,7 @@ async fn a_replica_does_not_resolve_an_alert_that_another_one_holds() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let inbox = Inbox::start(None).await.unwrap();
-    let (receiver, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
-    let end = (now() - 150_000) / 15_000 * 15_000;
-    let last = end + 9 * 60_000;
-    let first = end - 20 * 60_000;
-    push(&url, &[series("", "up", "cut-off", ones(first, end)), series("", "up", "healthy", ones(first, last))]).await;
+    let (receiver, url, end) = cut_off_node(dir).await;
     let of_query = addresses();
     let early = ruler(dir, ("a", "replica"), RULES, of_query.0, &inbox).await;
     let late = ruler(dir, ("b", "replica"), RULES, of_query.0, &inbox).await;
@@ -142,8 +153,7 @@ async fn a_replica_does_not_resolve_an_alert_that_another_one_holds() {
     }
     // One replica evaluates the backlog only after the other one has sent and stored its incident.
     late.signal("STOP").await.unwrap();
-    let failed = ones(end + 5_000, last).map(|(time, _)| (time, f64::from(time == end + 5_000)));
-    push(&url, &[series("", "up", "cut-off", ones(end + 5_000, last)), series("", "failed", "cut-off", failed)]).await;
+    push_incident(&url, end).await;
     arrival(&inbox, "Failed", 0, Received::is_firing).await;
     query
         .until("ALERTS[1h]", &[], "the stored alert", |answer| answer.json.to_string().contains("Failed"))
