@@ -253,8 +253,9 @@ export default (url) => ({
     await page.goto(queryUrl(url, 'up{job="promethius"}'));
     await page.getByRole("button", { name: 'job="prometheus"' }).click();
     await page.locator("[data-result]").waitFor();
-    // The services are scraped every minute.
-    await page.goto(queryUrl(url, "rate(mesh_requests_total[1m])"));
+    // The history has one sample per minute. The first real scrape can follow it sooner.
+    const earlier = new Date(Date.now() - 3_600_000).toISOString().slice(0, 19).replace("T", " ");
+    await page.goto(queryUrl(url, "rate(mesh_requests_total[1m])", { moment_input: earlier }));
     await waitForText(page, /one sample every 1m: \[1m\] is too short/);
     await page.getByRole("button", { name: "Use [4m]" }).click();
     await page.locator("[data-result]").waitFor();
