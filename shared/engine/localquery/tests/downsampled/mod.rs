@@ -279,6 +279,28 @@ fn a_short_series_is_not_extrapolated_by_a_window() {
 }
 
 #[test]
+fn a_range_beside_a_gap_has_the_growth_across_it_or_an_info() {
+    for (resumed, has_histograms) in [(12 * HOUR, false), (12 * HOUR + 20 * MINUTE, false), (12 * HOUR, true)] {
+        let mut points = steady(MINUTE, 7_000);
+        points.retain(|(t, _)| !(9 * HOUR + 40 * MINUTE..resumed).contains(t));
+        let [raw, coarse] = [0, HOUR].map(|resolution| Stored::new(has_histograms).with("a", resolution, &points));
+        compare(&raw, &coarse, "increase(x[6h])", 12 * HOUR + 30 * MINUTE, 21_600.0 * 0.02).unwrap();
+        for t in (7 * HOUR..20 * HOUR).step_by(7 * MINUTE as usize) {
+            for hours in [2, 4, 6] {
+                let query = format!("increase(x[{hours}h])");
+                let answer = coarse.ask(&query, t);
+                let expected = raw.value(&query, t).unwrap_or(0.0);
+                let has_info = answer.infos.iter().any(|info| info.contains("beside a gap"));
+                // Any range can differ by the growth in a window.
+                let is_right = (answer.value.unwrap_or(0.0) - expected).abs() <= 3_700.0;
+                assert!(is_right || has_info, "{query} at {t}: {:?} instead of {expected}", answer.value);
+                assert!(!has_info || [t, t - hours * HOUR].iter().any(|end| [9, 12].contains(&(end / HOUR))), "{t}");
+            }
+        }
+    }
+}
+
+#[test]
 fn resets_of_raw_samples_count_beside_downsampled_data() {
     let points: Vec<_> = steady(MINUTE, 7_000).into_iter().map(|(t, _)| (t, (t % (20 * HOUR)) as f64)).collect();
     let stored = Stored::default().with_blocks("a", &[(10 * HOUR, HOUR), (END, 0)], &points);

@@ -177,6 +177,7 @@ pub(crate) struct Findings {
     pub(crate) conflicting_resets: bool,
     pub(crate) ignored_histograms: bool,
     pub(crate) start_overlaps: bool,
+    pub(crate) borders_on_gap: bool,
 }
 
 impl Findings {
@@ -194,6 +195,10 @@ impl Findings {
             (self.start_overlaps, Note::StartOverlaps { name, times: 1 }),
         ];
         notes.into_iter().filter(|(found, _)| *found).for_each(|(_, note)| note.add(to, argument));
+        if self.borders_on_gap {
+            let cause = "its range begins or ends in a window of downsampled data beside a gap";
+            to.info(argument, format!("the growth of a counter is an estimate where {cause}"));
+        }
         if self.ignored_histograms {
             Note::IgnoredInRange(name).add(to, first);
         }

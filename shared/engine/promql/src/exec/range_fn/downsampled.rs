@@ -93,6 +93,34 @@ fn count(weights: &[Weight]) -> f64 {
     weights.first().zip(weights.last()).map_or(0.0, |(first, last)| last.total - first.total + first.count)
 }
 
+/// Returns whether the series has had no samples for at least a window before that of sample `at`.
+fn follows_gap(all: &[Weight], at: usize) -> bool {
+    let pair = at.checked_sub(1).and_then(|before| all.get(before..=at));
+    pair.is_some_and(|pair| {
+        let resolution = pair[0].resolution.max(pair[1].resolution);
+        resolution > 0 && pair[1].span.mint.saturating_sub(pair[0].span.maxt) > resolution
+    })
+}
+
+/// Returns whether the range of step `k` begins in the last window before a gap, or ends in the first one after it. The times of their samples
+/// are unknown, and decide whether the range has the growth across that gap.
+fn borders_on_gap(task: &Task, k: usize, all: &[Weight], within: Range<usize>) -> bool {
+    let end = task.windows.end(k);
+    let start = end.saturating_sub(task.windows.range);
+    let is_inside = |at: usize, t: i64| all[at].span.mint <= t && t < all[at].span.maxt;
+    !within.is_empty()
+        && (follows_gap(all, within.end) && is_inside(within.end, end)
+            || within.len() > 1 && follows_gap(all, within.start + 1) && is_inside(within.start, start))
+}
+
+/// Estimates the time of the first sample in the window `at` after a gap, from the scrape interval in the windows around it. In ms.
+fn end_of_gap(all: &[Weight], at: usize) -> i64 {
+    let own = all[at];
+    let around = all[at.saturating_sub(2)..].iter().take(4);
+    let interval = around.filter_map(Weight::interval).reduce(f64::min).unwrap_or(f64::INFINITY);
+    own.span.mint.max(own.span.maxt.saturating_sub(((own.scrapes - 0.5) * interval * 1_000.0) as i64))
+}
+
 /// Evaluates a function for which [`is_weighted`] is true.
 pub(super) fn evaluate(task: &Task, samples: &Samples, out: &mut Column, findings: &mut Findings) {
     let floats = weights(&samples.timestamps, &samples.windows, task.function.is_counter());
@@ -104,6 +132,8 @@ pub(super) fn evaluate(task: &Task, samples: &Samples, out: &mut Column, finding
         let weights = &floats[lo..hi];
         let values = &samples.values[lo..hi];
         let is_mixed = lo < hi && hlo < hhi;
+        findings.borders_on_gap |= task.function.is_counter()
+            && (borders_on_gap(task, k, &floats, lo..hi) || borders_on_gap(task, k, &histograms, hlo..hhi));
         let value = match task.function {
             RangeFn::Count => count(weights) + count(&histograms[hlo..hhi]),
             RangeFn::Deriv | RangeFn::PredictLinear => {
@@ -158,7 +188,12 @@ fn interpolated(
     // Returns the total at `t`, if the window of sample `at` has begun by then.
     let total_at = |t: i64, at: usize| {
         let before = at.checked_sub(1).filter(|_| all.get(at).is_some_and(|own| own.span.mint <= t))?;
-        let begin = time(before).max(all[at].span.mint.saturating_sub(1));
+        let begin = match follows_gap(all, at) {
+            true if t < end_of_gap(all, at) => t,
+            // The first sample after a gap has the growth across it.
+            true => time(before),
+            false => time(before).max(all[at].span.mint.saturating_sub(1)),
+        };
         Some(
             total(before)
                 + (total(at) - total(before)) * (seconds(begin, t) / seconds(begin, time(at))).clamp(0.0, 1.0),
