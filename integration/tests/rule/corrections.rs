@@ -20,6 +20,15 @@ async fn ruler(dir: &Path, (name, label): (&str, &str), rules: &str, query: Sock
     start(&dir, "rule", addresses(), &flags).await
 }
 
+/// Starts a ruler that writes to the receivers with this URL. The tests do not make it an endpoint.
+async fn remote_ruler(dir: &Path, rules: &str, url: &str, query: SocketAddr, inbox: &Inbox) -> Farview {
+    let mut flags = rule_arguments(dir, rules, inbox);
+    flags.extend([format!("--query={query}"), format!("--data-dir={}/remote", dir.display())]);
+    flags.extend(["--label=ruler=\"remote\"", "--restore-ignored-label=tenant_id"].map(str::to_owned));
+    flags.push(format!("--remote-write.config={{remote_write: [{{url: '{url}/api/v1/receive'}}]}}"));
+    start(dir, "rule", addresses(), &flags).await
+}
+
 async fn query_service(dir: &Path, own: (SocketAddr, SocketAddr), endpoints: &[&Farview]) -> Farview {
     let mut flags = Vec::from_iter(endpoints.iter().map(|one| format!("--endpoint={}", one.grpc)));
     flags.push("--query.replica-label=replica".to_owned());
@@ -77,6 +86,63 @@ async fn an_alert_in_another_ruler_gets_the_incident_of_a_late_backlog() {
     push_incident(&url, end).await;
     let alert = arrival(&inbox, "Failed", 0, |alert| alert.is_firing() && alert.labels["ruler"] == "alerts").await;
     assert!((5_000..10_000).contains(&(alert.starts_at - 180_000 - end)), "{alert:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_gets_the_incident_of_a_late_backlog_from_a_ruler_that_is_no_endpoint() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let (receiver, url, end) = cut_off_node(dir).await;
+    let of_query = addresses();
+    let group = |rules: &str| format!("groups: [{{name: a, query_offset: 3m, rules: [{rules}]}}]");
+    let records = group(
+        "{record: 'instance:failed', expr: 'max by (cluster, instance) (failed or 0 * up)'},
+         {record: failures, expr: 'sum by (cluster) (instance:failed)'}",
+    );
+    let _recorder = remote_ruler(dir, &records, &url, of_query.0, &inbox).await;
+    let alerts =
+        ruler(dir, ("alerts", "ruler"), &group("{alert: Failed, expr: failures > 0}"), of_query.0, &inbox).await;
+    let query = query_service(dir, of_query, &[&receiver, &alerts]).await;
+    for seconds in [0, 20] {
+        let has_passed = format!("timestamp(failures) > {}", end / 1_000 + seconds);
+        query.until(&has_passed, &[], "results without the agent", |answer| !answer.vector().is_empty()).await.unwrap();
+    }
+    push_incident(&url, end).await;
+    let alert = arrival(&inbox, "Failed", 0, Received::is_firing).await;
+    assert!((5_000..10_000).contains(&(alert.starts_at - 180_000 - end)), "{alert:?}");
+    let stored = query.query("max_over_time(failures[1h])", &[]).await.unwrap();
+    assert!(stored.infos().concat().contains("has delivered a backlog"), "{stored:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn early_results_of_a_ruler_that_is_no_endpoint_get_an_info_and_are_corrected_for_others() {
+    const RULES: &str = "groups: [{name: a, rules: [
+        {record: seen, expr: 'count by (cluster) (present_over_time(up[8s])) or 0 * count by (cluster) (up)'}]}]";
+    const READER: &str = "groups: [{name: b, rules: [
+        {alert: Seen, expr: 'seen > 0'}, {alert: Low, expr: 'min_over_time(seen[1h]) == 0'}]}]";
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let (receiver, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    let end = (now() + 30_000) / 5_000 * 5_000;
+    push(&url, &[series("a", "up", "a", ones(end - 20 * 60_000, end))]).await;
+    let of_query = addresses();
+    let _recorder = remote_ruler(dir, RULES, &url, of_query.0, &inbox).await;
+    let reader = ruler(dir, ("reader", "ruler"), READER, of_query.0, &inbox).await;
+    let query = query_service(dir, of_query, &[&receiver, &reader]).await;
+    for seconds in [10, 45, 85] {
+        farview_testkit::until("the outage lasts", async || now() > end + seconds * 1_000).await;
+    }
+    push(&url, &[series("a", "up", "a", ones(end + 5_000, end + 9 * 60_000))]).await;
+    let has_info = |answer: &Answer| answer.infos().concat().contains("without a query_offset");
+    let stored = query.until("min_over_time(seen[1h]) == 0", &[], "the info", has_info).await.unwrap();
+    assert_eq!(stored.vector().len(), 1);
+    let is_corrected = async || shown_rule(&reader, "Low").await["state"] == "inactive";
+    farview_testkit::until("the false alert has ended", is_corrected).await;
+    arrival(&inbox, "Seen", now(), Received::is_firing).await;
+    assert!(inbox.named("Seen").iter().all(Received::is_firing), "{:#?}", inbox.named("Seen"));
+    query.until("seen[5s]", &[], "later results without the info", |answer| !has_info(answer)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

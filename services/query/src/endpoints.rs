@@ -477,7 +477,8 @@ impl Endpoints {
         ignore_failed_probes(&mut all);
         let live: Vec<(String, Arc<EndpointInfo>)> = all.iter().filter_map(Endpoint::announcement).collect();
         let mut missing = ledger.missing(&live, criteria, farview_host::now());
-        let mut hints = Vec::from_iter(ledger.unseen_hint(criteria, farview_host::now()));
+        let unseen = ledger.unseen_hint(criteria, farview_host::now());
+        let mut hints = Vec::from_iter(unseen.or_else(|| ledger.volumes_hint(criteria, farview_host::now())));
         hints.extend(ledger.shards_hint(criteria, farview_host::now()));
         hints.extend(ledger.second_addresses(criteria).iter().map(|address| notice::second_address(address)));
         hints.extend(ledger.senders_hint(criteria));

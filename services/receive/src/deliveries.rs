@@ -256,7 +256,13 @@ impl Deliveries {
         let results = streams.iter().flat_map(|stream| rulers::waiting_results(stream, slots, now)).take(MAX_SENDERS);
         let results = Vec::from_iter(results);
         results.iter().for_each(|info| self.late.note_result(info.labels.metric_name(), None));
-        *self.announced.lock() = (senders.into_values().chain(results).collect(), slots);
+        let metrics = streams.iter().flat_map(|stream| rulers::recorded_metrics(stream, slots, now)).take(MAX_SENDERS);
+        let metrics = Vec::from_iter(metrics);
+        // Query services recognise the other metrics by their names.
+        let unusual = metrics.iter().filter(|info| info.reach.is_none() || !info.labels.metric_name().contains(':'));
+        let early = Vec::from_iter(streams.iter().flat_map(|stream| rulers::early_results(stream, slots)));
+        unusual.chain(&early).for_each(|entry| self.late.adopt(entry, now));
+        *self.announced.lock() = (senders.into_values().chain(results).chain(metrics).collect(), slots);
     }
 
     /// Announces the scrapes that only a silent twin of a sender may have, and watches for their arrival. Returns the twin if rules wait for it.
@@ -470,7 +476,9 @@ impl Deliveries {
 /// Returns whether rulers write a metric, as far as its name shows that.
 pub(crate) fn is_rule_result(name: &str) -> bool {
     name.contains(':')
-        || ["ALERTS", "farview_rule_alert_", "farview_alert_"].iter().any(|prefix| name.starts_with(prefix))
+        || ["ALERTS", "farview_rule_alert_", "farview_alert_", "farview_rule_correct", "farview_rule_early_"]
+            .iter()
+            .any(|prefix| name.starts_with(prefix))
 }
 
 #[cfg(test)]

@@ -346,7 +346,8 @@ impl farview_bootstrap::App for App {
             let expiring = crate::manager::expiring::run(&facts.shared, facts.board.clone());
             let client = &facts.shared.client;
             let backlogs = client.late_backlogs.watch(client);
-            let all = async { tokio::join!(facts.watch_results(), missing.run(), expiring, backlogs) };
+            let corrections = crate::group::write_all_corrections(&facts.shared, facts.board.clone());
+            let all = async { tokio::join!(facts.watch_results(), missing.run(), expiring, backlogs, corrections) };
             stop.run_until_cancelled(all).await;
             Ok(())
         });

@@ -76,6 +76,8 @@ pub(crate) struct Query<'a> {
     pub(crate) unstored: &'a [String],
     /// The value of [`attached::CORRECTED_FOR`].
     pub(crate) corrected_for: Option<u64>,
+    /// Whether the answer has to have the stored results, also if they are known to be wrong.
+    pub(crate) is_uncorrected: bool,
 }
 
 impl<'a> Query<'a> {
@@ -94,6 +96,7 @@ impl<'a> Query<'a> {
             corrections: None,
             unstored: &[],
             corrected_for: None,
+            is_uncorrected: false,
         }
     }
 
@@ -319,7 +322,8 @@ impl Client {
     async fn with_corrections_of_others(&self, mut answer: Answer, query: Query<'_>) -> Result<Answer, Failure> {
         let mut wrong = answer.late_backlog.iter().chain(&answer.early_results);
         let is_recent = wrong.any(|times| crate::clock::now() - times.maxt < MAX_CORRECTED_AGE);
-        if !is_recent || ["probe", "restore"].contains(&query.kind) || self.http.is_empty() && self.local.is_none() {
+        let is_uncorrected = query.is_uncorrected || ["probe", "restore"].contains(&query.kind);
+        if !is_recent || is_uncorrected || self.http.is_empty() && self.local.is_none() {
             return Ok(answer);
         }
         let query = Query { corrected_for: Some(self.rules_id.load(Ordering::Relaxed)), ..query };

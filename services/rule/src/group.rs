@@ -34,12 +34,14 @@ mod scope;
 mod sent;
 mod unanswered;
 mod visibility;
+mod written_corrections;
 
 pub(crate) use corrections::correct_for_others;
 pub(crate) use inputs::affected;
 pub(crate) use overlap::shared_progress;
 pub(crate) use rule::RuleRun;
 pub(crate) use scope::{Scope, Shared};
+pub(crate) use written_corrections::write_all_corrections;
 
 use crate::client::missing_input::{MissingInput, RESULTS};
 use crate::clock::{doubled, duration, now};

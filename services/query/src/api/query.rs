@@ -2,6 +2,7 @@
 
 mod largest;
 mod unstored;
+mod written_corrections;
 
 use super::error::ApiError;
 use super::params::{Params, time};
@@ -187,7 +188,7 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, resolutions:
             let kind = if matches!(when, When::Instant(_)) { "vector" } else { "matrix" };
             return Ok(response::json(&json!({"resultType": kind, "result": []}), &notes));
         }
-        request.attached = request.attached.iter().cloned().chain(results.series).collect();
+        request.attached = results.series.into_iter().chain(request.attached.iter().cloned()).collect();
     }
     let bypass = bypass.or((!request.attached.is_empty()).then_some("a ruler has attached series"));
     let began = Instant::now();

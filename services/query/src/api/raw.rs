@@ -43,8 +43,20 @@ impl Raw {
         range: TimeRange,
         limit: usize,
     ) -> Result<Selected, StoreError> {
-        let run = &self.run;
-        let engine = &self.api.engine;
+        Selected::start(&self.api, &self.run, matchers, range, limit)
+    }
+}
+
+impl Selected {
+    /// Like [`Raw::select`], as a part of another request.
+    pub(super) fn start(
+        api: &Api,
+        run: &Arc<QueryRun>,
+        matchers: Vec<Matcher>,
+        range: TimeRange,
+        limit: usize,
+    ) -> Result<Self, StoreError> {
+        let engine = &api.engine;
         let request = SelectRequest {
             partial_response: run.partial_response,
             without_replica_labels: run.replica_labels.clone(),
@@ -54,11 +66,9 @@ impl Raw {
             ..SelectRequest::new(range, matchers)
         };
         let reader = SeriesReader::new("", if run.replica_labels.is_empty() { DedupFunc::Fill } else { engine.dedup });
-        Ok(Selected { run: Arc::clone(run), batches: engine.fanout.select(run, request)?, reader, range })
+        Ok(Self { run: Arc::clone(run), batches: engine.fanout.select(run, request)?, reader, range })
     }
-}
 
-impl Selected {
     /// Converts each series of the next batch that has samples, in another thread. Returns `None` at the end.
     pub(super) async fn next<T: Send + 'static>(
         &mut self,

@@ -96,7 +96,7 @@ impl Ledger {
 
     /// Returns the results that rules derive from earlier results, each with the time for which it depends on them, in ms.
     pub(super) fn find_derived_results(&self) -> BTreeMap<String, i64> {
-        if self.late_backlogs.is_empty() {
+        if !self.has_late_backlogs() {
             return BTreeMap::new();
         }
         let names = BTreeSet::from_iter(self.result_names().chain([ALERTS, ""]));
@@ -116,20 +116,27 @@ impl Ledger {
         derived.map(|(result, reach)| (result.to_owned(), reach)).collect()
     }
 
+    fn has_late_backlogs(&self) -> bool {
+        self.late_backlogs.iter().any(|info| info.name != SenderInfo::RESULTS)
+    }
+
     /// Describes the backlogs that the selected series may lack.
     pub(crate) fn late_backlogs(&self, criteria: &EndpointCriteria<'_>) -> Vec<Notice> {
-        if self.late_backlogs.is_empty() || !self.may_select_results(criteria) {
+        if !self.has_late_backlogs() || !self.may_select_results(criteria) {
             return Vec::new();
         }
         let derived = self.derived_results.iter().filter(|(name, _)| criteria.matches_metric(name));
         let reach = derived.map(|(_, reach)| *reach).max().unwrap_or(0);
-        let extended = |times: &TimeRange| match reach {
+        let extended = |sender: &SenderInfo, times: TimeRange| match reach {
+            // Rules have read their corrections from the start, and each outage would add an info without an end.
+            i64::MAX if SenderInfo::names_early_results(&sender.name) => times,
             i64::MAX => TimeRange::new(times.mint, times.maxt.max(criteria.range.maxt)),
             reach => TimeRange::new(times.mint, times.maxt.saturating_add(reach)),
         };
         let mut found: BTreeMap<&str, (TimeRange, i64)> = BTreeMap::new();
         for sender in self.late_backlogs.iter().filter(|info| info.labels.get(METRIC_NAME).is_none()) {
-            let times = sender.late_backlogs.iter().map(extended).filter(|times| times.overlaps(criteria.range));
+            let times = sender.late_backlogs.iter().map(|times| extended(sender, *times));
+            let times = times.filter(|times| times.overlaps(criteria.range));
             if let Some(times) = times.reduce(TimeRange::union).filter(|_| self.may_depend_on(sender, criteria)) {
                 let tenant = sender.labels.only(|name| self.tenant_label.as_deref() == Some(name));
                 let name = match () {
@@ -162,13 +169,16 @@ impl Ledger {
 
     /// Tells a ruler the recorded metrics without a colon in their name, if the request is its probe.
     pub(crate) fn results_hint(&self, criteria: &EndpointCriteria<'_>) -> Option<Notice> {
-        if metric_of(criteria.matchers) != Some(PROBE_METRIC) || self.tenant_label.is_some() {
+        if metric_of(criteria.matchers) != Some(PROBE_METRIC) {
             return None;
         }
         let inputs = self.records().flat_map(|record| &record.rules).flat_map(|rules| rules.inputs.keys());
-        let names = inputs.map(|(result, _)| result.as_str()).filter(|name| *name != ALERTS && !name.contains(':'));
-        let names = Vec::from_iter(BTreeSet::from_iter(names));
-        (!names.is_empty()).then(|| notice::recorded_metrics(&names))
+        let names =
+            inputs.map(|(result, _)| result.as_str()).chain(stored_results(&self.late_backlogs).map(|(name, _)| name));
+        let shown =
+            |name: &str| if self.tenant_label.is_some() { notice::hidden_metric(name) } else { name.to_owned() };
+        let names = BTreeSet::from_iter(names.filter(|name| *name != ALERTS && !name.contains(':')).map(shown));
+        (!names.is_empty()).then(|| notice::recorded_metrics(&Vec::from_iter(names.iter().map(String::as_str))))
     }
 
     /// Reports whether a request selects results that may be derived from a sender with these labels, although it does not match them.
@@ -183,7 +193,7 @@ impl Ledger {
     }
 
     /// Returns the names of the rules and results that rulers and receivers announce.
-    fn result_names(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn result_names(&self) -> impl Iterator<Item = &str> {
         self.rule_names().chain(stored_results(&self.late_backlogs).map(|(result, _)| result))
     }
 
@@ -251,6 +261,19 @@ mod tests {
                 ledger.late_backlogs(&EndpointCriteria { matchers: &matchers, range, ..EndpointCriteria::ALL }).len()
             };
             assert_eq!([count(last), count(last + 1)], [1, 0], "{metric}");
+        }
+    }
+
+    #[test]
+    fn a_ruler_learns_of_the_metrics_of_one_that_is_no_endpoint_and_a_tenant_only_of_their_hashes() {
+        let mut ledger = Ledger::new(Duration::from_mins(5), Vec::new(), SystemTime::UNIX_EPOCH);
+        ledger.late_backlogs = ["errors", "job:up:sum"].map(|name| SenderInfo::of_result(name, Some(0))).to_vec();
+        let matchers = [Matcher::equal(METRIC_NAME, PROBE_METRIC)];
+        let probe = EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL };
+        for (tenant_label, name) in [(None, "errors".to_owned()), (Some("tenant"), notice::hidden_metric("errors"))] {
+            ledger.tenant_label = tenant_label.map(str::to_owned);
+            let hint = ledger.results_hint(&probe).unwrap();
+            assert_eq!(Vec::from_iter(notice::parse_recorded_metrics(&hint.text)), [&name]);
         }
     }
 

@@ -15,6 +15,7 @@ use super::{Api, EndpointCriteria, Ledger, Missing, NOTICE_TIME, elapsed, withou
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{Abandoned, EndpointInfo, Role, SenderInfo};
+use std::collections::HashSet;
 use std::time::SystemTime;
 
 impl Ledger {
@@ -74,7 +75,8 @@ impl Ledger {
             Role::Query => one.returned.is_none() || one.volume_start.is_some() || one.is_lost_volume(),
             _ => false,
         };
-        self.abandoned.iter().filter(is_needed).filter(|one| !info.abandoned.contains(one)).cloned().collect()
+        let stored = HashSet::<&Abandoned>::from_iter(&info.abandoned);
+        self.abandoned.iter().filter(is_needed).filter(|one| !stored.contains(one)).cloned().collect()
     }
 
     /// Looks for abandoned data in the available endpoints. A query service can return before its sidecars.

@@ -284,11 +284,23 @@ impl Ledger {
         let now = unix_millis(now);
         let mut all = self.senders_with(criteria, now, |sender, gone| sender.behind(gone, now));
         let mut of_twins = self.senders_with(criteria, now, |sender, gone| sender.unanswered(gone, now));
-        // Rules go on without a silent agent, and their results can have other labels. Tenants must not learn of each other's senders.
+        // Rules go on without a silent agent, and their results can have other labels.
         let any_labels = EndpointCriteria { matchers: &[], ..*criteria };
         let others = self.senders_with(&any_labels, now, |sender, gone| sender.unanswered(gone, now)).into_iter();
-        of_twins
-            .extend(others.filter(|one| self.tenant_label.is_none() && self.selects_results_of(&one.labels, criteria)));
+        let is_of_tenant =
+            |one: &Missing| criteria.may_match(&one.labels.only(|name| self.tenant_label.as_deref() == Some(name)));
+        let (own, foreign): (Vec<_>, Vec<_>) =
+            others.filter(|one| self.selects_results_of(&one.labels, criteria)).partition(is_of_tenant);
+        of_twins.extend(own);
+        // Tenants must not learn of each other's senders. Only a ruler can have written their data to another tenant.
+        let foreign = foreign.into_iter().min_by_key(|one| one.since);
+        of_twins.extend(
+            foreign.filter(|_| self.result_names().any(|name| criteria.matches_metric(name))).map(|one| Missing {
+                address: SenderInfo::OF_OTHER_TENANT.to_owned(),
+                labels: Labels::empty(),
+                ..one
+            }),
+        );
         all.extend(of_twins.into_iter().map(|missing| Missing { replica_answers: true, ..missing }));
         all
     }
@@ -523,6 +535,26 @@ mod tests {
         for (minute, last, count) in [(110, 90, 0), (111, 105, 1)] {
             announce(&mut ledger, minute, vec![silences(minute, last)]);
             assert_eq!(ledger.late_senders(&EndpointCriteria::ALL, at(minute)).len(), count);
+        }
+    }
+
+    #[test]
+    fn results_in_another_tenant_get_the_info_about_a_silent_agent_without_its_name() {
+        let mut ledger = ledger(0);
+        ledger.tenant_label = Some("tenant".to_owned());
+        let labels = Labels::from_pairs([("cluster", "west"), ("tenant", "a")]);
+        let sender = SenderInfo { labels, unanswered_since: Some(90 * MINUTE), ..west(100) };
+        announce(&mut ledger, 100, vec![sender, SenderInfo::of_result("errors", Some(0))]);
+        for (metric, tenant, expected) in [
+            ("errors", "a", r#"west {cluster="west", tenant="a"}"#),
+            ("errors", "b", "of-another-tenant {}"),
+            ("of:prometheus", "b", ""),
+        ] {
+            let pairs = [(METRIC_NAME, metric), ("cluster", "global"), ("tenant", tenant)];
+            let matchers = pairs.map(|(name, value)| Matcher::equal(name, value));
+            let found =
+                ledger.late_senders(&EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL }, at(100));
+            assert_eq!(String::from_iter(found.iter().map(|one| format!("{} {}", one.address, one.labels))), expected);
         }
     }
 

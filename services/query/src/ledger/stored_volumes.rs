@@ -9,18 +9,23 @@
 //! A volume can also get lost while no query service runs. So those of the available receivers have entries too. A starting service takes
 //! each of them for absent, until a receiver has it.
 //!
+//! Nothing stores the entries while all receivers and rulers are Thanos, and their number is limited. Answers then have a hint.
+//!
 //! The invariant: an entry is open until a receiver has its volume, or an operator has given it up.
 
 use super::empty_volumes::{PREFIX, has_volume, is_receiver_of_thanos};
 use super::record::{CLOCK_TOLERANCE, Record, State};
-use super::{Api, Ledger, NOTICE_TIME, pseudonym};
-use farview_model::time::unix_millis;
+use super::unseen::MAX_BLOCK_AGE;
+use super::{Api, EndpointCriteria, Ledger, NOTICE_TIME, pseudonym};
+use farview_model::time::{rfc3339_seconds, unix_millis};
 use farview_model::{Labels, TimeRange};
-use farview_storeapi::{Abandoned, EndpointInfo, Role};
+use farview_storeapi::{Abandoned, AbandonedKind, EndpointInfo, Notice, Role, notice};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+/// The duration of the blocks of a receiver of Thanos, in ms. Its retention removes whole ones.
+const BLOCK_RANGE: i64 = 2 * 3_600_000;
 /// The instance ID in a record that is made from an entry.
 const STORED: &str = "stored loss";
 
@@ -34,7 +39,7 @@ fn key_of(entry: &Abandoned) -> VolumeKey {
 }
 
 fn is_open(entry: &Abandoned) -> bool {
-    entry.is_lost_volume() && entry.returned.is_none()
+    entry.kind() == AbandonedKind::LostVolume
 }
 
 fn new_entry((address, labels, volume_start): VolumeKey, times: TimeRange) -> Abandoned {
@@ -82,6 +87,42 @@ impl Ledger {
         self.absent.extend(Vec::from_iter(unknown.filter_map(|entry| self.record_of_loss(entry))));
     }
 
+    /// Returns a hint if a request asks for the times of a lost volume that may have no entry.
+    pub(crate) fn volumes_hint(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Option<Notice> {
+        let limit = AbandonedKind::LostVolume.limit();
+        // The newest entries are first.
+        let last = self.abandoned.iter().filter(|entry| is_open(entry)).nth(limit - 1);
+        if criteria.api != Api::Store {
+            return None;
+        }
+        if last.is_some_and(|last| criteria.range.mint <= last.declaration) {
+            return Some(notice::many_volumes(limit));
+        }
+        let describe = |record: &Record| {
+            let start = record.data.values().map(|times| times.mint).min().unwrap_or(i64::MAX);
+            let end = start.min(unix_millis(self.known_since));
+            let unwatched = TimeRange::new(end.saturating_sub(MAX_BLOCK_AGE), end.saturating_sub(1));
+            let is_selected = || {
+                let mut sets = record.data.keys().map(|labels| self.without_tenant(labels));
+                record.data.is_empty() || sets.any(|labels| criteria.may_match(&labels))
+            };
+            // A volume that continues its blocks has lost the earlier samples to its retention.
+            let has_earlier_blocks = || {
+                let mut blocks = self.records().filter(|other| other.is_store()).flat_map(|store| &store.data);
+                blocks.any(|(labels, times)| {
+                    record.data.contains_key(labels)
+                        && times.mint < start
+                        && times.maxt >= start - 1
+                        && start % BLOCK_RANGE == 0
+                })
+            };
+            (criteria.range.overlaps(unwatched) && is_selected() && !has_earlier_blocks())
+                .then(|| notice::earlier_volume(&record.address, &rfc3339_seconds(end)))
+        };
+        let receivers = self.present.values().map(|(record, _)| record).filter(|record| is_receiver_of_thanos(record));
+        receivers.filter(|record| self.is_expected(record, now)).find_map(describe)
+    }
+
     /// Keeps an open entry for each volume of an available receiver. Those from before the start of this service become absent ones.
     fn follow_used_volumes(&mut self, now: SystemTime) {
         let receivers = self.present.values().map(|(record, _)| record).filter(|record| is_receiver_of_thanos(record));
@@ -96,9 +137,7 @@ impl Ledger {
         let started = unix_millis(self.started);
         let mut entries = Vec::new();
         let mut open = 0;
-        for entry in
-            self.abandoned.iter().filter(|one| one.component == Abandoned::USED_VOLUME && one.returned.is_none())
-        {
+        for entry in self.abandoned.iter().filter(|one| one.kind() == AbandonedKind::UsedVolume) {
             let key = key_of(entry);
             used.remove(&key);
             let is_inherited = entry.declaration < started && !previous.contains(&key);
@@ -113,7 +152,7 @@ impl Ledger {
                 entries.push(self.absent_entry(key, TimeRange::new(entry.since, started)));
             }
         }
-        for key in used.into_iter().take(Abandoned::MAX_OF_KIND.saturating_sub(open)) {
+        for key in used.into_iter().take(AbandonedKind::UsedVolume.limit().saturating_sub(open)) {
             let times = TimeRange::new(key.2.unwrap_or_default(), unix_millis(now));
             entries.push(Abandoned { component: Abandoned::USED_VOLUME.to_owned(), ..new_entry(key, times) });
         }

@@ -1176,6 +1176,33 @@ fn thanos_replaces_a_ruler_with_remote_write_at_once() {
 }
 
 #[test]
+fn a_volume_of_thanos_that_nothing_has_watched_may_have_had_a_predecessor() {
+    let receiver = |mint| [Member::up("a", Arc::new(info("receive", &["edge/ring-0"], mint, i64::MAX)))];
+    let has_hint = |service: &Service, mint| {
+        let criteria = EndpointCriteria { range: TimeRange::new(mint, mint + MINUTE), ..EndpointCriteria::ALL };
+        service.ledger.volumes_hint(&criteria, service.now).is_some()
+    };
+    let start = (START - HOUR) / (2 * HOUR) * (2 * HOUR);
+    let mut service = Service::new();
+    service.set("a", receiver(start));
+    assert_eq!([-5 * HOUR, -HOUR, 0].map(|time| has_hint(&service, start + time)), [false, true, false]);
+    service.set("store", [up("store", info("store", &["edge/ring-0"], 0, start + HOUR))]);
+    assert!(!has_hint(&service, start - HOUR));
+}
+
+#[test]
+fn a_full_list_of_lost_volumes_causes_a_hint() {
+    use farview_storeapi::Abandoned;
+    let loss =
+        |declaration| Abandoned { declaration, component: Abandoned::LOST_VOLUME.to_owned(), ..Abandoned::default() };
+    let mut service = Service::new();
+    for (count, has_hint) in [(999, false), (1_001, true)] {
+        service.ledger.add_abandoned((0..count).map(loss).collect(), service.now);
+        assert_eq!(service.ledger.volumes_hint(&EndpointCriteria::ALL, service.now).is_some(), has_hint);
+    }
+}
+
+#[test]
 fn a_new_service_says_that_it_may_not_know_all_receivers_and_stores() {
     let thanos = [Member::up("a", Arc::new(info("receive", &["edge/ring-0"], 0, i64::MAX)))];
     let has_hint = |service: &Service| service.ledger.unseen_hint(&EndpointCriteria::ALL, service.now).is_some();

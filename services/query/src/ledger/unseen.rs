@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::SystemTime;
 
 /// Maximum age of the end of the newest block that a store has of a running receiver, in ms.
-const MAX_BLOCK_AGE: i64 = 4 * 3_600_000;
+pub(super) const MAX_BLOCK_AGE: i64 = 4 * 3_600_000;
 /// Time for which a member may still run after it has left DNS, plus the age of an announcement, in ms.
 const LEAVE_TIME: i64 = 15_000;
 /// The instance ID in the record of such a receiver.

@@ -5,7 +5,7 @@ use crate::request::AttachedSeries;
 use farview_model::{ErrorKind, Samples, Series, TimeRange};
 use farview_series::{AggrChunk, ChunkSeries, Source};
 use farview_storeapi::{SelectRequest, StoreError};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The attached chunks of one series.
@@ -14,7 +14,7 @@ struct Chunks {
     added: Vec<AggrChunk>,
     corrections: Vec<AggrChunk>,
     /// The time of each correction.
-    corrected: Vec<TimeRange>,
+    corrected: BTreeSet<i64>,
 }
 
 impl Chunks {
@@ -33,7 +33,8 @@ impl Chunks {
         }
         for chunk in std::mem::take(chunks) {
             let source = chunk.source.clone();
-            let within = Vec::from_iter(self.corrected.iter().copied().filter(|time| time.overlaps(chunk.range())));
+            let within = self.corrected.range(chunk.mint..).take_while(|t| **t <= chunk.maxt);
+            let within = Vec::from_iter(within.map(|t| TimeRange::new(*t, *t)));
             let parts =
                 chunk.without(&within).map_err(|error| StoreError::new(ErrorKind::Internal, error.to_string()))?;
             chunks.extend(parts.into_iter().map(|part| AggrChunk { source: source.clone(), ..part }));
@@ -49,29 +50,31 @@ impl Chunks {
 pub(crate) struct Attached(BTreeMap<farview_model::Labels, Chunks>);
 
 impl Attached {
-    /// Selects series as an endpoint would.
+    /// Selects series as an endpoint would. Of several corrections for one time, the last one counts.
     pub(crate) fn select(all: &[AttachedSeries], request: &SelectRequest) -> Result<Self, StoreError> {
         let is_replica = |name: &str| request.without_replica_labels.iter().any(|label| label == name);
         let matches = |AttachedSeries { series, .. }: &&AttachedSeries| {
             request.matchers.iter().all(|one| one.matches(series.labels.get(one.name()).unwrap_or_default()))
         };
         let mut found: BTreeMap<_, Chunks> = BTreeMap::new();
-        for AttachedSeries { series, is_correction } in all.iter().filter(matches) {
+        for AttachedSeries { series, is_correction } in all.iter().rev().filter(matches) {
             let Series { labels, timestamps, values, histograms } = series;
-            let mut samples = Samples { timestamps: timestamps.clone(), values: values.clone(), ..Samples::default() };
-            histograms
-                .iter()
-                .for_each(|(t, histogram)| samples.push_histogram_with_start(*t, Arc::clone(histogram), 0));
+            let own = found.entry(labels.without(is_replica)).or_default();
+            let mut counts = |t: i64| !is_correction || own.corrected.insert(t);
+            let mut samples = Samples::default();
+            for (t, value) in timestamps.iter().zip(values).filter(|(t, _)| counts(**t)) {
+                samples.push(*t, *value);
+            }
+            for (t, histogram) in histograms.iter().filter(|(t, _)| counts(*t)) {
+                samples.push_histogram_with_start(*t, Arc::clone(histogram), 0);
+            }
             let chunks =
                 AggrChunk::pack(&samples).map_err(|error| StoreError::new(ErrorKind::Invalid, error.to_string()))?;
             // With this name, they form one sequence with the stored samples of their replica.
             let source = Source { replica: labels.only(is_replica), endpoint: JOURNAL.to_owned(), ..Source::default() };
             let source = Some(Arc::new(source));
             let chunks = chunks.into_iter().map(|chunk| AggrChunk { source: source.clone(), ..chunk });
-            let own = found.entry(labels.without(is_replica)).or_default();
             if *is_correction {
-                let times = timestamps.iter().chain(histograms.iter().map(|(t, _)| t));
-                own.corrected.extend(times.map(|t| TimeRange::new(*t, *t)));
                 own.corrections.extend(chunks);
             } else {
                 own.added.extend(chunks);

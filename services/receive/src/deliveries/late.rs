@@ -255,13 +255,17 @@ impl LateBacklogs {
         }
     }
 
-    /// Records an entry that a query service has sent. It has the same form as those of [`Self::announced`].
+    /// Records an entry that a query service or a ruler has sent. It has the same form as those of [`Self::announced`].
     pub(crate) fn adopt(&self, entry: &SenderInfo, now: i64) {
         if entry.name == RESULTS {
             return self.note_result(entry.labels.metric_name(), entry.reach);
         }
         let State { senders, is_stored, .. } = &mut *self.0.lock();
-        if senders.len() < MAX_ENTRIES || senders.contains_key(&entry.name) {
+        let is_known = |times: &TimeRange| {
+            senders.get(&entry.name).is_some_and(|sender| sender.times().any(|known| known.union(*times) == known))
+        };
+        let has_room = senders.len() < MAX_ENTRIES || senders.contains_key(&entry.name);
+        if has_room && !entry.late_backlogs.iter().all(is_known) {
             let late = entry.late_backlogs.iter().map(|times| (times.mint, times.maxt)).collect();
             let new = Sender { labels: entry.labels.to_map(), late, ..Sender::default() };
             add(senders, Senders::from([(entry.name.clone(), new)]), now);

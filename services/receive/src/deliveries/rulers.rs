@@ -1,12 +1,12 @@
-//! Finds the recorded series for which a ruler with remote write waits.
+//! Finds out which metrics a ruler with remote write records, for which results it waits, and which ones it has stored too early.
 //!
 //! Such a ruler need not be an endpoint of the query services, so it may be unable to announce them itself. But it writes its progress
-//! beside its results, with a series for each rule that lacks data.
+//! beside its results, with a series for each rule that lacks data, and the series of [`corrections`].
 
 use farview_head::{SeriesRef, Stream};
 use farview_model::{Labels, METRIC_NAME, Matcher, Slots, TimeRange};
-use farview_storeapi::SenderInfo;
 use farview_storeapi::notice::take_labels;
+use farview_storeapi::{SenderInfo, corrections};
 
 const PROGRESS: &str = "farview_rule_evaluated_timestamp_seconds";
 /// Maximum age of the progress of a ruler that still runs, in ms.
@@ -22,7 +22,7 @@ fn is_current(times: &[i64], now: i64) -> bool {
     times.last().is_some_and(|last| now - last <= 2 * interval + WAITING_AFTER)
 }
 
-/// Returns these series as senders with a backlog.
+/// Returns the results that wait, as senders with a backlog.
 pub(super) fn waiting_results(stream: &Stream, slots: Slots, now: i64) -> Vec<SenderInfo> {
     let recent = TimeRange::new(now - MAX_AGE, i64::MAX);
     let marks = stream.select(
@@ -46,6 +46,33 @@ pub(super) fn waiting_results(stream: &Stream, slots: Slots, now: i64) -> Vec<Se
                 ..SenderInfo::default()
             })
     };
+    marks.iter().filter_map(describe).collect()
+}
+
+/// Returns an entry for each metric that such a ruler records. The ranges over which it derives one from others are unknown.
+pub(super) fn recorded_metrics(stream: &Stream, slots: Slots, now: i64) -> Vec<SenderInfo> {
+    let recent = TimeRange::new(now - MAX_AGE, i64::MAX);
+    let describe = |mark: SeriesRef<'_>| {
+        let reach = mark.get(corrections::DERIVED_LABEL).is_none().then_some(0);
+        Some(SenderInfo::of_result(mark.get(corrections::METRIC_LABEL)?, reach))
+    };
+    stream
+        .select(&[Matcher::equal(METRIC_NAME, corrections::PROGRESS)], recent, slots)
+        .iter()
+        .filter_map(describe)
+        .collect()
+}
+
+/// Returns the entries of [`SenderInfo::EARLY_RESULTS`].
+pub(super) fn early_results(stream: &Stream, slots: Slots) -> Vec<SenderInfo> {
+    let describe = |mark: SeriesRef<'_>| {
+        let [sender, from, until] = corrections::EARLY_LABELS.map(|name| mark.get(name));
+        let times = TimeRange::new(from?.parse().ok()?, until?.parse().ok()?);
+        let labels = take_labels(sender?)?.0.with(stream.external());
+        (0 <= times.mint && times.mint < times.maxt && times.maxt < mark.range().maxt.saturating_add(MAX_AGE))
+            .then(|| SenderInfo::of_early_results(labels, times))
+    };
+    let marks = stream.select(&[Matcher::equal(METRIC_NAME, corrections::EARLY_RESULTS)], TimeRange::ALL, slots);
     marks.iter().filter_map(describe).collect()
 }
 

@@ -14,6 +14,8 @@ use tokio::time::sleep;
 /// The time between two queries while a backlog is expected, and the number of these times between two others.
 const INTERVAL: Duration = Duration::from_secs(3);
 const IDLE_INTERVALS: u32 = 10;
+/// Time after a start without idle intervals, in ms. Query services and other rulers often start together with this one.
+const STARTING_FOR: i64 = 60_000;
 /// Maximum age of a backlog that the previous process may have left, in ms.
 const MAX_AGE: i64 = 3_600_000;
 /// Time after the last news of a backlog within which its rest has arrived, in ms.
@@ -38,6 +40,8 @@ struct State {
     /// The times of all known backlogs.
     known: Option<TimeRange>,
     news: Vec<News>,
+    /// The time of the last probe with a complete answer.
+    answered: i64,
     /// Whether some sender pushes scrapes steadily.
     has_senders: bool,
     /// The recorded metrics without a colon in their name.
@@ -81,6 +85,18 @@ impl LateBacklogs {
         self.state.lock().news.last().is_some_and(|news| news.due > now())
     }
 
+    /// Returns the time up to which all backlogs that have arrived count, unless one is still arriving.
+    pub(crate) fn counted_until(&self) -> Option<i64> {
+        let last_arrival = self.last_arrival();
+        let answered = self.state.lock().answered;
+        (!self.is_arriving()).then(|| last_arrival.max(answered - COMPLETE_AFTER))
+    }
+
+    /// Returns the time at which the last known backlog has arrived, or 0.
+    pub(crate) fn last_arrival(&self) -> i64 {
+        self.state.lock().known.map_or(0, |known| known.maxt)
+    }
+
     /// Records the times of early results, unless they are known. An answer joins those of all outages in its range.
     pub(super) fn add_early(&self, times: TimeRange) {
         let early = &mut self.state.lock().early;
@@ -96,7 +112,8 @@ impl LateBacklogs {
 
     /// Returns whether some ruler may record a metric.
     pub(crate) fn is_recorded(&self, metric: &str) -> bool {
-        metric.contains(':') || self.state.lock().recorded.contains(metric)
+        let recorded = &self.state.lock().recorded;
+        metric.contains(':') || recorded.contains(metric) || recorded.contains(&notice::hidden_metric(metric))
     }
 
     /// Returns whether there are senders, whose samples can be late.
@@ -107,7 +124,8 @@ impl LateBacklogs {
     /// Asks again and again. Does not return.
     pub(crate) async fn watch(&self, client: &Client) {
         self.has_answer.notified().await;
-        let mut answered = now() - MAX_AGE;
+        let started = now();
+        let mut answered = started - MAX_AGE;
         loop {
             let asked = now();
             let lookback = (asked - answered).clamp(0, MAX_AGE) + COMPLETE_AFTER;
@@ -119,10 +137,12 @@ impl LateBacklogs {
                 state.recorded = recorded.map(str::to_owned).collect();
                 // A receiver that is away may know of further ones.
                 answered = if answer.missing.is_empty() { asked } else { answered };
+                state.answered = answered;
             }
             for _ in 0..IDLE_INTERVALS {
                 sleep(INTERVAL).await;
-                if answer.is_err() || self.is_arriving() || !client.silent_agents.senders().is_empty() {
+                let is_starting = now() - started < STARTING_FOR;
+                if is_starting || answer.is_err() || self.is_arriving() || !client.silent_agents.senders().is_empty() {
                     break;
                 }
             }

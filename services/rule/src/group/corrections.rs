@@ -1,7 +1,8 @@
 //! Computes the recorded series that a rule reads again, for the times of a [late backlog](super::late_backlogs).
 //!
 //! Stored results cannot be replaced. So the ruler keeps the samples that differ from them, and each reader sends these along with its queries.
-//! The query service puts them in the place of the stored ones. For a reader in another ruler, it fetches them through the API.
+//! The query service puts them in the place of the stored ones. For a reader in another ruler, it fetches them through the API, or reads
+//! those that were [written](super::written_corrections).
 //!
 //! For example, a node is cut off from 12:00 to 12:30, and `cluster:errors` is 0 without it. With its backlog, the expression gives 7 at 12:10.
 //! The alerting rule `cluster:errors > 0` is evaluated again, and finds that 7.
@@ -53,7 +54,7 @@ fn recorders(book: &Book, reader: usize) -> Vec<usize> {
 }
 
 /// Returns the times up to `last` at which the results of the rule `number` have to be computed again.
-fn unchecked_times(scope: &Scope, number: usize, last: i64) -> Vec<i64> {
+pub(super) fn unchecked_times(scope: &Scope, number: usize, last: i64) -> Vec<i64> {
     let entry = &scope.board.book.rules[number];
     let group = &scope.board.book.groups[entry.group];
     let Some(mut status) = scope.board.rules[number].as_ref().map(|status| status.lock()) else { return Vec::new() };
@@ -67,12 +68,14 @@ fn unchecked_times(scope: &Scope, number: usize, last: i64) -> Vec<i64> {
     // The previous process has taken its corrections with it.
     let early = backlogs.early_times(&mut corrections.early_seen);
     let recent = TimeRange::new(now() - MAX_BACKLOG_AGE - entry.needed_past, i64::MAX);
-    for times in early.into_iter().filter(|_| group.query_offset < NOTICED_WITHIN).chain(late) {
+    let own = |times: TimeRange| {
         let own = TimeRange::new(times.mint + group.query_offset, times.maxt + group.query_offset.min(NOTICED_WITHIN));
-        if own.overlaps(recent) {
-            corrections.add_unchecked(own.intersect(recent));
-        }
+        own.overlaps(recent).then(|| own.intersect(recent))
+    };
+    for times in early.into_iter().filter(|_| group.query_offset < NOTICED_WITHIN).chain(late).filter_map(own) {
+        corrections.add_unchecked(times);
     }
+    late.and_then(own).into_iter().for_each(|times| corrections.add_unwritten(times));
     corrections.unchecked.take_if(|times| times.maxt < now() - longest_wait);
     let wanted = corrections.unchecked.map(|times| times.intersect(TimeRange::new(i64::MIN, last)));
     wanted.into_iter().flat_map(|times| group.schedule.times(times.mint, times.maxt)).collect()
@@ -146,7 +149,7 @@ async fn stored_results(scope: &Scope, metric: &str, times: &[i64]) -> Option<Ve
     let text = selector_text(&[Matcher::equal(METRIC_NAME, metric)]);
     let read = |first: i64, count: usize| {
         let query = Query::steps(&text, first - group.query_offset, count, group.schedule.interval);
-        scope.shared.client.query_steps(Query { lookback: ONE_EVALUATION, ..query })
+        scope.shared.client.query_steps(Query { lookback: ONE_EVALUATION, is_uncorrected: true, ..query })
     };
     if let Ok(answers) = read(times[0], times.len()).await {
         return Some(answers.into_iter().map(Some).collect());

@@ -13,6 +13,7 @@ use super::inputs;
 use super::rule::RuleRun;
 use super::scope::Scope;
 use super::unanswered::NOTICED_WITHIN;
+use super::written_corrections::{write_changes, write_early_results};
 use crate::clock::now;
 use farview_model::TimeRange;
 use farview_rules::Pattern;
@@ -33,11 +34,14 @@ impl RuleRun {
         {
             let corrections = &mut self.status.lock().corrections;
             corrections.add_unchecked(times);
+            corrections.add_unwritten(times);
             // An earlier attempt may have lacked the sender that has just returned.
             corrections.waiting = None;
         }
         let missing = timeout(scope.time_for_second_query(), correct_results(scope, self.number, last)).await;
         let unknown = missing.ok().flatten().map(|missing| inputs::affected(self.entry(scope), &missing));
+        // Other rulers go on as soon as the gap is filled.
+        write_changes(scope, self.number).await;
         for sender in &senders {
             let is_checked = unknown.as_ref().is_some_and(|unknown| !unknown.affects(&sender.labels));
             let status = self.status.lock();
@@ -48,6 +52,7 @@ impl RuleRun {
             let entry = Abandoned::of_early_results(&sender.labels, wrong);
             let text = notice::late_backlog(&entry.address, wrong, wrong.maxt).text;
             tracing::warn!(group = group.id, rule = self.state.rule().name, source = &*sender.source, "{text}");
+            write_early_results(&scope.shared, &entry);
             scope.shared.abandoned.add([entry], now());
         }
     }

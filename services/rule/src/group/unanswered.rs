@@ -20,6 +20,7 @@ use crate::client::{Query, seconds};
 use farview_model::rules::AlertState;
 use farview_model::{Labels, Matcher, TimeRange};
 use farview_rules::{AffectedResults, Alert, Pattern, RuleState, Strategy};
+use farview_storeapi::SenderInfo;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use tokio::time::timeout;
@@ -99,7 +100,12 @@ pub(super) async fn keep(
             labels: common.with(&sender.labels),
             times: TimeRange::new(from, t - offset + if is_ahead { OVERDUE_AFTER } else { 0 }),
         };
-        let found = timeout(scope.time_for_second_query(), search.run(scope, &rules)).await.ok().flatten();
+        let found = match sender.source.ends_with(SenderInfo::OF_OTHER_TENANT) {
+            // This ruler cannot read its series, but the other one may.
+            true if rules.reads_other_ruler => Some(BTreeMap::from([(of_sender.clone(), vec![since])])),
+            true => continue,
+            false => timeout(scope.time_for_second_query(), search.run(scope, &rules)).await.ok().flatten(),
+        };
         for alert in alerts {
             let is_input = |(results, stops): (&Pattern, &Vec<i64>)| {
                 results.matches(&alert.labels) && stops.iter().any(|time| times(alert).contains(*time))

@@ -8,13 +8,38 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Maximum number of entries in a list. The oldest ones are dropped.
-const MAX_ENTRIES: usize = 1_000;
 /// Time for which an entry waits for the return of its data, in ms.
 const AWAITED_FOR: i64 = 30 * 24 * 3_600_000;
 
+/// The subject of an [`Abandoned`] entry. Each kind has its own limit, so that it cannot displace the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AbandonedKind {
+    /// An endpoint or a sender that an operator has declared gone.
+    Declaration,
+    /// See [`SenderInfo::EARLY_RESULTS`].
+    EarlyResults,
+    /// An open entry of [`Abandoned::USED_VOLUME`].
+    UsedVolume,
+    /// An open entry of [`Abandoned::LOST_VOLUME`].
+    LostVolume,
+    /// An entry about a volume that is over. It stays so that an old copy of the list cannot open it again.
+    ClosedVolume,
+}
+
+impl AbandonedKind {
+    /// Returns the maximum number of such entries in a list. The oldest ones are dropped.
+    pub const fn limit(self) -> usize {
+        match self {
+            Self::Declaration | Self::LostVolume => 1_000,
+            Self::EarlyResults | Self::UsedVolume => 250,
+            // Each open entry can be closed at the same time.
+            Self::ClosedVolume => Self::LostVolume.limit() + Self::UsedVolume.limit(),
+        }
+    }
+}
+
 /// Data that were missing when their endpoint or sender was declared gone. Times are in Unix ms.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Abandoned {
     /// The time of the declaration, which is also its ID.
     pub declaration: i64,
@@ -42,9 +67,6 @@ impl Abandoned {
     /// when a query service has seen that change.
     pub const USED_VOLUME: &'static str = "used volume";
 
-    /// Maximum number of entries about early results, of open ones about used volumes, and of closed ones about volumes.
-    pub const MAX_OF_KIND: usize = 250;
-
     /// Creates the entry for some of the [`SenderInfo::EARLY_RESULTS`]. It has whole minutes, so that the rules of an outage share it.
     pub fn of_early_results(labels: &Labels, times: TimeRange) -> Self {
         const MINUTE: i64 = 60_000;
@@ -52,12 +74,23 @@ impl Abandoned {
         let since = times.mint.div_euclid(MINUTE) * MINUTE;
         Self {
             declaration: end,
-            address: format!("{}{:08x}", SenderInfo::EARLY_RESULTS, labels.hash64() as u32),
+            address: SenderInfo::of_early_results(labels.clone(), times).name,
             component: SenderInfo::COMPONENT.to_owned(),
             labels: labels.to_map(),
             since,
             returned: Some(end),
             volume_start: None,
+        }
+    }
+
+    /// Returns its subject.
+    pub fn kind(&self) -> AbandonedKind {
+        match (self.component.as_str(), self.returned) {
+            (Self::LOST_VOLUME | Self::USED_VOLUME, Some(_)) => AbandonedKind::ClosedVolume,
+            (Self::LOST_VOLUME, None) => AbandonedKind::LostVolume,
+            (Self::USED_VOLUME, None) => AbandonedKind::UsedVolume,
+            _ if SenderInfo::names_early_results(&self.address) => AbandonedKind::EarlyResults,
+            _ => AbandonedKind::Declaration,
         }
     }
 
@@ -75,14 +108,12 @@ impl Abandoned {
         let rank = |one: &Self| (Reverse(one.returned), one.since, Reverse(one.volume_start));
         list.sort_by(|a, b| a.key().cmp(&b.key()).then(rank(a).cmp(&rank(b))));
         list.dedup_by(|a, b| a.key() == b.key());
-        let is_closed_volume =
-            |one: &Self| one.returned.is_some() && (one.is_lost_volume() || one.component == Self::USED_VOLUME);
-        // They come and go by themselves, and must leave room for the declarations.
-        for is_of_kind in [|one: &Self| SenderInfo::names_early_results(&one.address), is_closed_volume] {
-            let mut room = 0..Self::MAX_OF_KIND;
-            list.retain(|one| !is_of_kind(one) || room.next().is_some());
-        }
-        list.truncate(MAX_ENTRIES);
+        let mut counts = BTreeMap::<AbandonedKind, usize>::new();
+        list.retain(|one| {
+            let count = counts.entry(one.kind()).or_default();
+            *count += 1;
+            *count <= one.kind().limit()
+        });
     }
 
     fn key(&self) -> impl Ord {
@@ -112,5 +143,25 @@ impl Abandoned {
             returned: self.returned,
             volume_start: self.volume_start,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_open_loss_is_not_displaced_by_entries_of_other_kinds() {
+        let entry = |component: &str, declaration| Abandoned {
+            declaration,
+            component: component.to_owned(),
+            ..Abandoned::default()
+        };
+        let loss = entry(Abandoned::LOST_VOLUME, 0);
+        let mut list = vec![loss.clone()];
+        for component in ["sidecar", Abandoned::USED_VOLUME] {
+            Abandoned::merge(&mut list, (1..2_000).map(|time| entry(component, time)), 2_000);
+        }
+        assert_eq!((list.len(), list.last()), (1_251, Some(&loss)));
     }
 }

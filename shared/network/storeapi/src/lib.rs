@@ -12,6 +12,7 @@
 //! - [`EndpointInfo`] is the information that an endpoint returns about itself.
 //! - [`fingerprints`] has client and server for the hashes by which query services validate cached answers.
 //! - [`attached`] encodes the series that a ruler sends along with a query.
+//! - [`corrections`] names the series by which a ruler with remote write tells of wrong results.
 //! - [`notice`] writes and reads the messages about missing data.
 //! - [`status`] defines the mapping between kinds of errors and gRPC codes.
 
@@ -20,6 +21,7 @@ mod answer;
 pub mod attached;
 pub mod client;
 pub mod codec;
+pub mod corrections;
 pub mod encodings;
 pub mod error;
 pub mod federated;
@@ -42,7 +44,7 @@ pub mod store;
 pub mod times;
 pub mod wire;
 
-pub use abandoned::Abandoned;
+pub use abandoned::{Abandoned, AbandonedKind};
 pub use answer::{AnswerLimits, AnswerWriter, Sent, Stop, written_by};
 pub use client::{CallOptions, FrameStream, StoreClient};
 pub use error::StoreError;

@@ -26,6 +26,8 @@ const SECOND_ADDRESS: &str = "has never answered. It counts as a second address 
      a server of its own, its data are missing";
 const UNSEEN_SERVERS: &str = "If a receiver or store has not been in DNS since then, its data may be missing; \
      with --farview.query-service, a query service learns of it from the others";
+const EARLIER_VOLUME: &str = "If it has had another volume before, the last samples of that one may be missing";
+const MANY_VOLUMES: &str = "Further ones may be missing too; restore them, or declare them gone";
 const UNTOLD_SHARDS: &str =
     "Thanos does not announce its shards, so this answer lacks blocks if one of them has no store";
 const ID_PATTERN: &str = "This answer lacks the other blocks unless another store has them";
@@ -117,6 +119,8 @@ impl Notice {
             && [
                 SECOND_ADDRESS,
                 UNSEEN_SERVERS,
+                EARLIER_VOLUME,
+                MANY_VOLUMES,
                 UNTOLD_SHARDS,
                 ID_PATTERN,
                 PARTS_OF_WRITES,
@@ -236,6 +240,16 @@ pub fn unseen_servers(name: &str, since: &str) -> Notice {
     Notice::info(format!("the addresses of {name} are known only since {since}. {UNSEEN_SERVERS}"))
 }
 
+/// Returns the hint about a receiver of Thanos that may have lost a volume while nothing has watched it.
+pub fn earlier_volume(address: &str, start: &str) -> Notice {
+    Notice::info(format!("the receiver {address} of Thanos has no samples from before {start}. {EARLIER_VOLUME}"))
+}
+
+/// Returns the hint that the list of lost volumes is full.
+pub fn many_volumes(limit: usize) -> Notice {
+    Notice::info(format!("the list of the lost volumes of Thanos has reached its limit of {limit}. {MANY_VOLUMES}"))
+}
+
 /// Returns the hint about a DNS name with a store of Thanos that may have only some blocks.
 pub fn untold_shards(name: &str) -> Notice {
     Notice::info(format!("a store of {name} has gaps between its blocks, or runs beside shards. {UNTOLD_SHARDS}"))
@@ -333,6 +347,11 @@ pub fn journal_of_other_pods(writer: &str) -> String {
 /// Returns the info in the answer to the probe of a ruler, with the recorded metrics whose names do not show that.
 pub fn recorded_metrics(names: &[&str]) -> Notice {
     Notice::info(format!("the metrics [{}{RECORDED_METRICS}", names.join(" ")))
+}
+
+/// Returns a hash that stands for a metric in [`recorded_metrics`], if tenants must not learn its name.
+pub fn hidden_metric(name: &str) -> String {
+    format!("#{:08x}", Labels::from_pairs([(farview_model::METRIC_NAME, name)]).hash64() as u32)
 }
 
 /// Returns the names in a message that quotes [`recorded_metrics`].

@@ -58,6 +58,9 @@ impl SenderInfo {
     /// a sender has no slash.
     pub const EARLY_RESULTS: &'static str = "results/early@";
 
+    /// The name under which a tenant learns of the senders of other tenants.
+    pub const OF_OTHER_TENANT: &'static str = "of-another-tenant";
+
     /// The label by which a ruler marks the times that a slow group has skipped. Prometheus would lack them too, so they are no backlog.
     pub const SKIPPED_LABEL: &'static str = "skipped";
 
@@ -65,6 +68,12 @@ impl SenderInfo {
     pub fn of_result(metric: &str, reach: Option<i64>) -> Self {
         let labels = Labels::from_pairs([(METRIC_NAME, metric)]);
         Self { name: Self::RESULTS.to_owned(), labels, late_backlogs: vec![TimeRange::ALL], reach, ..Self::default() }
+    }
+
+    /// Creates the entry for the [`Self::EARLY_RESULTS`] of a sender with these labels.
+    pub fn of_early_results(labels: Labels, times: TimeRange) -> Self {
+        let name = format!("{}{:08x}", Self::EARLY_RESULTS, labels.hash64() as u32);
+        Self { name, labels, late_backlogs: vec![times], ..Self::default() }
     }
 
     /// Returns whether an entry with this name is one of [`Self::EARLY_RESULTS`].

@@ -2,14 +2,16 @@
 //!
 //! With provisional results, its alerts can begin during an outage. With corrected ones, they get the incidents of a late backlog.
 
+use super::written_corrections;
 use crate::api::Api;
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 use crate::evaluate::query::{Query, When};
 use crate::request::{AttachedSeries, QueryRun};
+use farview_model::TimeRange;
 use farview_promql::dependence::reaches;
 use farview_storeapi::lists::{CORRECTED_RESULTS, ListRequest, UNSTORED_RESULTS};
-use farview_storeapi::request::matchers_to_proto;
+use farview_storeapi::request::{matchers_from_proto, matchers_to_proto};
 use farview_storeapi::{Cause, Notice, Role, StoreError, attached};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,14 +65,21 @@ fn is_about_ruler(warning: &str) -> bool {
     matches!(Notice::parse(warning, 0).cause, Cause::Missing(data) if Role::of(&data.component) == Role::Rule)
 }
 
-/// Sends these requests to the rulers.
+/// Sends these requests to the rulers, and adds the corrections that they have written.
 pub(super) async fn results(api: &Api, run: &Arc<QueryRun>, requests: Vec<ListRequest>) -> Result<Results, StoreError> {
     let mut found = Results::default();
     let mut all = BTreeMap::new();
     for request in requests {
         let is_correction = request.list == CORRECTED_RESULTS;
-        let entries = api.collector.list(run, request).await?;
+        let entries = api.collector.list(run, request.clone()).await?;
         if is_correction {
+            let matchers = matchers_from_proto(&request.targets)?;
+            let times = TimeRange::new(request.start, request.end);
+            if written_corrections::are_outstanding(api, run, &matchers, times, request.asker).await? {
+                found.warnings.insert(NOT_CORRECTED.to_owned());
+            }
+            let written = written_corrections::read(api, run, &matchers, times).await?;
+            found.series.extend(written.into_iter().map(|series| AttachedSeries { series, is_correction }));
             found.warnings.extend(entries.contains(&Value::Null).then(|| NOT_CORRECTED.to_owned()));
             found.warnings.extend(run.notes().warnings.into_iter().filter(|text| is_about_ruler(text)));
         }
@@ -80,6 +89,6 @@ pub(super) async fn results(api: &Api, run: &Arc<QueryRun>, requests: Vec<ListRe
             all.insert((key, is_correction), AttachedSeries { series, is_correction });
         }
     }
-    found.series = all.into_values().collect();
+    found.series.extend(all.into_values());
     Ok(found)
 }

@@ -9,6 +9,7 @@ use farview_model::{Labels, RelabelConfig, relabel};
 use farview_proto::prometheus_copy::{self, TimeSeries};
 use farview_proto::thanos::{Label, WriteRequest};
 use farview_rules::Sample;
+use farview_storeapi::corrections::Correction;
 use prost::Message;
 use reqwest::Method;
 use reqwest::header::HeaderMap;
@@ -105,6 +106,10 @@ impl RemoteWrite {
 
     /// Returns the labels with which a series is sent, unless it is dropped.
     pub(super) fn labels(&self, labels: &Labels) -> Option<Labels> {
+        // The result of a correction is relabelled already. It belongs to the destinations that keep this result.
+        if let Some(correction) = Correction::from_labels(labels) {
+            return self.labels(&correction.result).map(|_| labels.clone());
+        }
         // As in Prometheus, the labels of the series take precedence.
         relabel(&self.external.with(labels), &self.relabel)
     }
