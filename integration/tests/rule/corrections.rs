@@ -1,6 +1,6 @@
 //! Tests how rulers correct results that they have stored without late samples, and how replicas treat each other's late alerts.
 
-use super::bucket::{push, scrapes};
+use super::bucket::{push, push_zeros, scrapes};
 use super::silent_agents::series;
 use super::{addresses, arrival, now, rule_arguments, shown_rule, start};
 use farview_integration::Farview;
@@ -113,6 +113,38 @@ async fn an_alert_gets_the_incident_of_a_late_backlog_from_a_ruler_that_is_no_en
     assert!((5_000..10_000).contains(&(alert.starts_at - 180_000 - end)), "{alert:?}");
     let stored = query.query("max_over_time(failures[1h])", &[]).await.unwrap();
     assert!(stored.infos().concat().contains("has delivered a backlog"), "{stored:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_incident_of_one_cluster_does_not_wait_for_the_outage_of_another_one() {
+    const RECORDS: &str = "groups: [{name: a, query_offset: 3m, rules: [
+        {record: 'cluster:failed', expr: 'max by (cluster) (failed or 0 * up)'}]}]";
+    const ALERTS: &str = "groups: [{name: a, query_offset: 3m, rules: [{alert: Failed, expr: 'cluster:failed > 0'}]}]";
+    let run = async |is_endpoint: bool| {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let inbox = Inbox::start(None).await.unwrap();
+        let (receiver, url, end) = cut_off_node(dir).await;
+        push_zeros(&url, &[("up", "east")], scrapes(end - 25 * 60_000, end - 5 * 60_000)).await;
+        let of_query = addresses();
+        let recorder = match is_endpoint {
+            true => ruler(dir, ("records", "ruler"), RECORDS, of_query.0, &inbox).await,
+            false => remote_ruler(dir, RECORDS, &url, of_query.0, &inbox).await,
+        };
+        let alerts = ruler(dir, ("alerts", "ruler"), ALERTS, of_query.0, &inbox).await;
+        let endpoints = Vec::from_iter([&receiver, &alerts].into_iter().chain(is_endpoint.then_some(&recorder)));
+        let query = query_service(dir, of_query, &endpoints).await;
+        for seconds in [0, 20] {
+            let has_passed = format!("timestamp(cluster:failed) > {}", end / 1_000 + seconds);
+            let lacks_east =
+                |answer: &Answer| !answer.vector().is_empty() && answer.warnings().concat().contains("east");
+            query.until(&has_passed, &[], "results without the agent", lacks_east).await.unwrap();
+        }
+        push_incident(&url, end).await;
+        let alert = arrival(&inbox, "Failed", 0, Received::is_firing).await;
+        assert_eq!(alert.labels["cluster"], "west");
+    };
+    tokio::join!(run(true), run(false));
 }
 
 #[tokio::test(flavor = "multi_thread")]
