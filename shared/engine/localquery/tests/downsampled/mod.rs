@@ -294,9 +294,23 @@ fn a_range_beside_a_gap_has_the_growth_across_it_or_an_info() {
                 // Any range can differ by the growth in a window.
                 let is_right = (answer.value.unwrap_or(0.0) - expected).abs() <= 3_700.0;
                 assert!(is_right || has_info, "{query} at {t}: {:?} instead of {expected}", answer.value);
-                assert!(!has_info || [t, t - hours * HOUR].iter().any(|end| [9, 12].contains(&(end / HOUR))), "{t}");
+                assert!(!has_info || [t, t - hours * HOUR].iter().any(|end| (9..=12).contains(&(end / HOUR))), "{t}");
             }
         }
+    }
+}
+
+#[test]
+fn the_growth_in_a_short_run_or_beside_a_short_gap_has_an_info() {
+    let mut points = steady(MINUTE, 7_000);
+    // The last gap has no whole window.
+    let gaps =
+        [5 * HOUR..10 * HOUR, 10 * HOUR + 30 * MINUTE..15 * HOUR, 20 * HOUR + 5 * MINUTE..22 * HOUR - 5 * MINUTE];
+    points.retain(|(t, _)| gaps.iter().all(|gap| !gap.contains(t)));
+    let coarse = Stored::default().with("a", HOUR, &points);
+    for (minute, has_info) in [(13 * 60, true), (24 * 60 + 30, true), (28 * 60, false)] {
+        let infos = coarse.ask("increase(x[4h])", minute * MINUTE).infos;
+        assert_eq!(infos.iter().any(|info| info.contains("beside a gap")), has_info, "{minute}");
     }
 }
 

@@ -39,6 +39,11 @@ impl Weight {
         is_closed.then(|| seconds(0, self.resolution) / self.scrapes)
     }
 
+    /// Returns whether `span` is a whole window. The times of its first and last raw sample are unknown then.
+    fn is_whole(&self) -> bool {
+        self.resolution > 0 && whole_windows(self.span, self.resolution) == self.span
+    }
+
     /// Returns the time that an average belongs to, in seconds after `origin` (ms).
     fn middle(&self, origin: i64) -> f64 {
         (seconds(origin, self.span.mint) + seconds(origin, self.span.maxt)) / 2.0
@@ -102,15 +107,29 @@ fn follows_gap(all: &[Weight], at: usize) -> bool {
     })
 }
 
-/// Returns whether the range of step `k` begins in the last window before a gap, or ends in the first one after it. The times of their samples
-/// are unknown, and decide whether the range has the growth across that gap.
+/// Returns whether the window `at` and the one before it lack at least as many samples as a whole window has.
+fn lacks_samples_before(all: &[Weight], at: usize) -> bool {
+    let Some([before, own]) = at.checked_sub(1).and_then(|before| all.get(before..=at)) else { return false };
+    let usual = all[at.saturating_sub(2)..].iter().take(4).map(|weight| weight.scrapes).fold(0.0, f64::max);
+    follows_gap(all, at) || before.is_whole() && own.is_whole() && before.scrapes + own.scrapes <= usual
+}
+
+/// Returns whether the range of step `k` begins in a gap, so that the growth within its first window is unknown. A chunk begins with a raw sample.
+fn begins_in_gap(task: &Task, k: usize, first: &Weight) -> bool {
+    let start = task.windows.end(k).saturating_sub(task.windows.range);
+    first.is_whole() && first.scrapes > 1.0 && first.span.mint > start.saturating_add(1)
+}
+
+/// Returns whether an end of the range of step `k` is in or beside a gap. The times and values of the samples in these windows are unknown, and
+/// decide whether the range has the growth across that gap.
 fn borders_on_gap(task: &Task, k: usize, all: &[Weight], within: Range<usize>) -> bool {
     let end = task.windows.end(k);
     let start = end.saturating_sub(task.windows.range);
     let is_inside = |at: usize, t: i64| all[at].span.mint <= t && t < all[at].span.maxt;
     !within.is_empty()
-        && (follows_gap(all, within.end) && is_inside(within.end, end)
-            || within.len() > 1 && follows_gap(all, within.start + 1) && is_inside(within.start, start))
+        && (begins_in_gap(task, k, &all[within.start])
+            || lacks_samples_before(all, within.end) && is_inside(within.end, end)
+            || within.len() > 1 && lacks_samples_before(all, within.start + 1) && is_inside(within.start, start))
 }
 
 /// Estimates the time of the first sample in the window `at` after a gap, from the scrape interval in the windows around it. In ms.
@@ -207,7 +226,9 @@ fn interpolated(
     let first = within.start;
     let last = within.end - 1;
     // The total before a gap is outside of the range, and so is the growth across that gap.
-    if from.is_some() && all[first].span.mint.saturating_sub(time(first - 1)) > all[first].resolution.max(1) {
+    if from.is_some() && all[first].span.mint.saturating_sub(time(first - 1)) > all[first].resolution.max(1)
+        || begins_in_gap(task, k, &all[first])
+    {
         return None;
     }
     let used = first - usize::from(from.is_some())..within.end + usize::from(to.is_some());
