@@ -350,6 +350,9 @@ pub struct FarviewShards {
     /// Set by rulers: the longest query_offset of their groups, in ms.
     #[prost(int64, tag = "28")]
     pub rule_max_offset: i64,
+    /// The first time of each of the inherited label sets, in ms.
+    #[prost(sint64, repeated, tag = "29")]
+    pub inherited_first_times: ::prost::alloc::vec::Vec<i64>,
 }
 /// Generated client implementations.
 pub mod info_client {

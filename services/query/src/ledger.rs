@@ -7,6 +7,7 @@
 //! `senders` does the same for those who push samples to receivers, and `rulers` for the results of rules. `takeover` follows data from Thanos to
 //! Farview and back, and `unseen` finds the receivers and rulers that only the bucket tells of. `partitions` and `hash_shards` do that for stores.
 //! `empty_volumes` keeps the samples missing that a receiver of Thanos has lost, and `stored_volumes` does that beyond a restart.
+//! `unwatched_volumes` tells where neither of them can know of a loss.
 //! `late_backlogs` names the results of rules that were stored before a sender had delivered, and `returns` does that for data that were declared gone.
 //!
 //! The ledger does no I/O and reads no clock, so that simulations can use it.
@@ -36,6 +37,7 @@ mod takeover;
 mod tests;
 mod unknown;
 mod unseen;
+mod unwatched_volumes;
 
 pub use criteria::{Api, EndpointCriteria};
 pub use exchange::{Expectations, Refusal};

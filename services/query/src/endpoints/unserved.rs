@@ -150,6 +150,7 @@ mod tests {
         let labels = |ruler, replica| vec![Labels::from_pairs([("replica", replica), ("ruler", ruler)])];
         let inherited = Inherited {
             last_times: Vec::new(),
+            first_times: Vec::new(),
             label_sets: labels("global", "a"),
             times: TimeRange::new(0, 900),
             lost: TimeRange::EMPTY,

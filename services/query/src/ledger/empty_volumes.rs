@@ -7,7 +7,7 @@
 //!
 //! The invariant: these times are missing until a receiver has the earlier volume again, or an operator declares it gone.
 
-use super::record::{Record, State};
+use super::record::{CLOCK_TOLERANCE, Record, State};
 use super::takeover::is_of_thanos;
 use super::{Api, Ledger, NOTICE_TIME};
 use farview_model::time::unix_millis;
@@ -21,6 +21,8 @@ use std::time::SystemTime;
 pub(super) const PREFIX: &str = "lost-volume-";
 /// The retention of Thanos leaves at least the samples of this time, in ms.
 const ALWAYS_KEPT: i64 = 30 * 60_000;
+/// The usual durations of the blocks of Thanos are multiples of this one, in ms.
+pub(super) const BLOCK_ALIGNMENT: i64 = 15 * 60_000;
 
 pub(super) fn is_receiver_of_thanos(record: &Record) -> bool {
     record.role() == Role::Receive && is_of_thanos(record) && !record.is_lost_volume()
@@ -37,34 +39,48 @@ impl Record {
     }
 }
 
-/// Reports whether samples that begin at `start` in ms can be from the volume that had these `times`.
-fn is_same_volume(start: i64, times: TimeRange) -> bool {
-    start == times.mint || (times.mint..=times.maxt - ALWAYS_KEPT).contains(&start)
+/// Reports whether retention can have removed the samples before `start` from a volume with these `times`. In ms.
+fn is_cut_by_retention(start: i64, times: TimeRange) -> bool {
+    // A new volume can begin that early too, with the backlog of a sender. But it does not begin with a whole block.
+    start % BLOCK_ALIGNMENT == 0 && (times.mint..=times.maxt - ALWAYS_KEPT).contains(&start)
 }
 
-/// Returns whether an endpoint has the volume on which a receiver of Thanos had samples with these labels and times. Returns `None` if it has
-/// no volume with these labels. `first` is the start of all samples of that receiver, in ms.
-pub(super) fn has_volume(
-    (record, info): &(Record, Arc<EndpointInfo>),
-    labels: &Labels,
-    times: TimeRange,
-    first: i64,
-) -> Option<bool> {
+/// Returns the start of the samples with these labels on the volume of Thanos that an endpoint has. Farview also tells their end. In ms.
+pub(super) fn volume_of((record, info): &(Record, Arc<EndpointInfo>), labels: &Labels) -> Option<(i64, Option<i64>)> {
     let Some(shards) = &info.shards else {
-        let start = record.data.get(labels).filter(|_| is_receiver_of_thanos(record))?.mint;
-        return Some(is_same_volume(start, times));
+        return Some((record.data.get(labels).filter(|_| is_receiver_of_thanos(record))?.mint, None));
     };
-    // Farview announces the start of a whole volume, once it has read the log.
-    let volume = shards.inherited.as_ref().filter(|volume| !volume.last_times.is_empty())?;
-    let (_, last) = volume.label_sets.iter().zip(&volume.last_times).find(|(set, _)| *set == labels)?;
-    Some(*last >= times.mint && is_same_volume(volume.times.mint, TimeRange::new(first, times.maxt)))
-}
-
-fn first_time(record: &Record) -> i64 {
-    record.data.values().map(|times| times.mint).min().unwrap_or(i64::MAX)
+    let volume = shards.inherited.as_ref()?;
+    let at = volume.label_sets.iter().position(|set| set == labels)?;
+    // The times are known once it has read the log.
+    Some((volume.first_times.get(at).copied().unwrap_or(volume.times.mint), Some(*volume.last_times.get(at)?)))
 }
 
 impl Ledger {
+    /// Returns whether an endpoint has the volume on which a receiver of Thanos had samples with these labels and times. Returns `None` if it has
+    /// no volume with these labels.
+    pub(super) fn has_volume(
+        &self,
+        endpoint: &(Record, Arc<EndpointInfo>),
+        labels: &Labels,
+        times: TimeRange,
+    ) -> Option<bool> {
+        let (start, last) = volume_of(endpoint, labels)?;
+        let distance = start.abs_diff(times.mint);
+        let later = self.abandoned.iter().filter(|one| one.declaration >= times.maxt && one.labels == labels.to_map());
+        let starts = later.filter_map(|one| one.volume_start);
+        let others = Vec::from_iter(starts.filter(|other| *other != times.mint && !is_cut_by_retention(*other, times)));
+        // Another volume has taken its place. Late samples can move the start of that one.
+        if !others.is_empty() {
+            let is_nearest = others.iter().all(|other| distance < other.abs_diff(start));
+            return Some(distance == 0 || last.is_some() && distance <= CLOCK_TOLERANCE.unsigned_abs() && is_nearest);
+        }
+        // Farview counts the late samples in the log too, and Thanos a first sample that it has refused.
+        let latest_start = times.mint.midpoint(times.maxt).min(times.mint.saturating_add(CLOCK_TOLERANCE));
+        let is_similar = start <= latest_start && last >= Some(times.mint);
+        Some(distance == 0 || is_cut_by_retention(start, times) || is_similar)
+    }
+
     /// Gives the samples that returning receivers lack their own records. `arrived` has the addresses that have just become available.
     pub(super) fn notice_empty_volumes(&mut self, arrived: &[String], now: SystemTime) {
         let is_waiting =
@@ -106,8 +122,7 @@ impl Ledger {
             let has_earlier = self.absent.iter().any(|other| other.is_lost_volume() && other.data.contains_key(labels));
             let successors =
                 self.siblings(old).filter(|new| if is_receiver_of_thanos(new) { has_stopped } else { has_earlier });
-            let found =
-                successors.filter_map(|new| has_volume(&self.present[&new.address], labels, times, first_time(old)));
+            let found = successors.filter_map(|new| self.has_volume(&self.present[&new.address], labels, times));
             let is_lost = match found.max() {
                 Some(is_same) => !is_same,
                 None => has_stopped && self.siblings(old).any(|new| is_receiver_of_thanos(new) && has_returned(new)),
@@ -119,9 +134,8 @@ impl Ledger {
 
     /// Removes the samples of a lost volume that a receiver has again. Returns whether none are left.
     pub(super) fn remove_returned_data(&self, lost: &mut Record) -> bool {
-        let first = first_time(lost);
         lost.data.retain(|labels, times| {
-            !self.present.values().any(|new| has_volume(new, labels, *times, first) == Some(true))
+            !self.present.values().any(|new| self.has_volume(new, labels, *times) == Some(true))
         });
         lost.data.is_empty()
     }

@@ -9,23 +9,20 @@
 //! A volume can also get lost while no query service runs. So those of the available receivers have entries too. A starting service takes
 //! each of them for absent, until a receiver has it.
 //!
-//! Nothing stores the entries while all receivers and rulers are Thanos, and their number is limited. Answers then have a hint.
+//! Nothing stores the entries while all receivers and rulers are Thanos, and their number is limited. Answers then have a
+//! [hint](super::unwatched_volumes).
 //!
 //! The invariant: an entry is open until a receiver has its volume, or an operator has given it up.
 
-use super::empty_volumes::{PREFIX, has_volume, is_receiver_of_thanos};
-use super::record::{CLOCK_TOLERANCE, Record, State};
-use super::unseen::MAX_BLOCK_AGE;
-use super::{Api, EndpointCriteria, Ledger, NOTICE_TIME, pseudonym};
-use farview_model::time::{rfc3339_seconds, unix_millis};
+use super::empty_volumes::{PREFIX, is_receiver_of_thanos, volume_of};
+use super::record::{Record, State};
+use super::{Api, Ledger, NOTICE_TIME, pseudonym};
+use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
-use farview_storeapi::{Abandoned, AbandonedKind, EndpointInfo, Notice, Role, notice};
+use farview_storeapi::{Abandoned, AbandonedKind, EndpointInfo, Role};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-/// The duration of the blocks of a receiver of Thanos, in ms. Its retention removes whole ones.
-const BLOCK_RANGE: i64 = 2 * 3_600_000;
 /// The instance ID in a record that is made from an entry.
 const STORED: &str = "stored loss";
 
@@ -54,16 +51,6 @@ fn new_entry((address, labels, volume_start): VolumeKey, times: TimeRange) -> Ab
     }
 }
 
-/// Returns the start of the volume of Thanos on which an endpoint has samples with these labels, and its end if it tells that. In ms.
-fn volume_of((record, info): &(Record, Arc<EndpointInfo>), labels: &Labels) -> Option<(i64, Option<i64>)> {
-    let Some(shards) = &info.shards else {
-        return Some((record.data.get(labels).filter(|_| is_receiver_of_thanos(record))?.mint, None));
-    };
-    let volume = shards.inherited.as_ref()?;
-    let last = volume.last_times.iter().copied().max().filter(|_| volume.label_sets.contains(labels))?;
-    Some((volume.times.mint, Some(last)))
-}
-
 impl Ledger {
     /// Adds entries for the absent receivers, closes those that are over, and gives each other one a record.
     pub(super) fn store_volumes(&mut self, now: SystemTime) {
@@ -85,42 +72,6 @@ impl Ledger {
         let unknown =
             self.abandoned.iter().filter(|one| is_open(one) && !self.recorded_volumes.contains_key(&key_of(one)));
         self.absent.extend(Vec::from_iter(unknown.filter_map(|entry| self.record_of_loss(entry))));
-    }
-
-    /// Returns a hint if a request asks for the times of a lost volume that may have no entry.
-    pub(crate) fn volumes_hint(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Option<Notice> {
-        let limit = AbandonedKind::LostVolume.limit();
-        // The newest entries are first.
-        let last = self.abandoned.iter().filter(|entry| is_open(entry)).nth(limit - 1);
-        if criteria.api != Api::Store {
-            return None;
-        }
-        if last.is_some_and(|last| criteria.range.mint <= last.declaration) {
-            return Some(notice::many_volumes(limit));
-        }
-        let describe = |record: &Record| {
-            let start = record.data.values().map(|times| times.mint).min().unwrap_or(i64::MAX);
-            let end = start.min(unix_millis(self.known_since));
-            let unwatched = TimeRange::new(end.saturating_sub(MAX_BLOCK_AGE), end.saturating_sub(1));
-            let is_selected = || {
-                let mut sets = record.data.keys().map(|labels| self.without_tenant(labels));
-                record.data.is_empty() || sets.any(|labels| criteria.may_match(&labels))
-            };
-            // A volume that continues its blocks has lost the earlier samples to its retention.
-            let has_earlier_blocks = || {
-                let mut blocks = self.records().filter(|other| other.is_store()).flat_map(|store| &store.data);
-                blocks.any(|(labels, times)| {
-                    record.data.contains_key(labels)
-                        && times.mint < start
-                        && times.maxt >= start - 1
-                        && start % BLOCK_RANGE == 0
-                })
-            };
-            (criteria.range.overlaps(unwatched) && is_selected() && !has_earlier_blocks())
-                .then(|| notice::earlier_volume(&record.address, &rfc3339_seconds(end)))
-        };
-        let receivers = self.present.values().map(|(record, _)| record).filter(|record| is_receiver_of_thanos(record));
-        receivers.filter(|record| self.is_expected(record, now)).find_map(describe)
     }
 
     /// Keeps an open entry for each volume of an available receiver. Those from before the start of this service become absent ones.
@@ -243,19 +194,8 @@ impl Ledger {
             let mut volumes = self.present.values().filter_map(|new| volume_of(new, &labels));
             return volumes.any(|(start, _)| start < entry.since);
         };
-        let tenants =
-            self.abandoned.iter().filter(|one| one.address == entry.address && one.declaration == entry.declaration);
-        let first = tenants.filter_map(|one| one.volume_start).fold(own_start, i64::min);
         let times = TimeRange::new(own_start, entry.declaration);
-        // Farview finds the start of a volume in another way than Thanos.
-        let reaches_both_ends = |(start, last): (i64, Option<i64>)| {
-            let middle = first.midpoint(times.maxt);
-            start <= middle.min(first + CLOCK_TOLERANCE) && last > Some(middle)
-        };
-        self.present.values().any(|new| {
-            has_volume(new, &labels, times, first) == Some(true)
-                || volume_of(new, &labels).is_some_and(reaches_both_ends)
-        })
+        self.present.values().any(|new| self.has_volume(new, &labels, times) == Some(true))
     }
 
     /// Returns the configured names of a receiver or store with the labels of a volume. A ruler may be an endpoint of other services too.

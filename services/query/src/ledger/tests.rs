@@ -551,6 +551,7 @@ fn a_receiver_of_thanos_is_replaced_when_a_store_serves_the_blocks_of_its_volume
     let times = TimeRange::new(START - DAY, START);
     let inherited = Some(farview_storeapi::Inherited {
         last_times: Vec::new(),
+        first_times: Vec::new(),
         label_sets: thanos("edge/0").label_sets,
         times,
         lost: TimeRange::EMPTY,
@@ -719,6 +720,7 @@ fn a_receiver_does_not_answer_for_a_store_with_the_blocks_of_thanos() {
         let blocks = info("store", &[set], times.mint, times.maxt);
         let inherited = farview_storeapi::Inherited {
             last_times: Vec::new(),
+            first_times: Vec::new(),
             label_sets: blocks.label_sets.clone(),
             times,
             lost: TimeRange::EMPTY,
@@ -753,6 +755,7 @@ fn a_volume_is_served_when_all_stores_for_recent_times_have_listed_the_bucket() 
     let times = TimeRange::new(START - DAY, START + HOUR);
     let volume = farview_storeapi::Inherited {
         last_times: Vec::new(),
+        first_times: Vec::new(),
         label_sets: info("receive", &["edge/0"], 0, 0).label_sets,
         times,
         lost: TimeRange::EMPTY,
@@ -982,6 +985,7 @@ fn moved(pod: &str, lost: TimeRange) -> Member {
     let label_sets = info("receive", &[&format!("edge/{pod}")], 0, 0).label_sets;
     let inherited = Some(farview_storeapi::Inherited {
         last_times: Vec::new(),
+        first_times: Vec::new(),
         label_sets,
         times: TimeRange::EMPTY,
         lost,
@@ -1135,6 +1139,7 @@ fn a_volume_is_missing_while_a_store_is_away_that_may_have_its_blocks() {
     let times = TimeRange::new(START - HOUR, START);
     let inherited = Some(farview_storeapi::Inherited {
         last_times: Vec::new(),
+        first_times: Vec::new(),
         label_sets: thanos.label_sets.clone(),
         times,
         lost: TimeRange::EMPTY,
@@ -1175,6 +1180,36 @@ fn thanos_replaces_a_ruler_with_remote_write_at_once() {
     assert_eq!(service.set("rulers", [Member::up("new", Arc::new(thanos))]).recent(), NOTHING);
 }
 
+/// Returns a receiver of Farview on a volume of Thanos whose tenant `edge/ring-0` begins at a time. Another tenant begins much earlier.
+fn with_volume(start: i64) -> Member {
+    let inherited = Some(farview_storeapi::Inherited {
+        label_sets: info("receive", &["edge/ring-0", "late/ring-0"], 0, 0).label_sets,
+        first_times: vec![start, START - 7 * HOUR + 1],
+        last_times: vec![START + HOUR; 2],
+        times: TimeRange::new(START - 7 * HOUR + 1, START + HOUR),
+        lost: TimeRange::EMPTY,
+        uploaded: 0,
+    });
+    let shards =
+        Some(ShardsInfo { group: "journal".to_owned(), slots: Slots::ALL, inherited, ..ShardsInfo::default() });
+    up("a", EndpointInfo { shards, ..info("receive", &["edge"], START, i64::MAX) })
+}
+
+#[test]
+fn late_samples_on_a_new_volume_do_not_hide_the_loss_of_the_earlier_one() {
+    let thanos = |mint| [Member::up("a", Arc::new(info("receive", &["edge/ring-0"], mint, i64::MAX)))];
+    let is_lost = |service: &Service| service.between(START - MINUTE, START).contains(&"lost-volume-a".to_owned());
+    let whole_block = (START - HOUR) / (2 * HOUR) * (2 * HOUR);
+    for start in [START - 2 * HOUR + 1, START + MINUTE + 1] {
+        let mut service = Service::new();
+        service.set("a", thanos(START - DAY + 1)).set("a", [down("a")]).wait(MINUTE);
+        assert!(is_lost(service.set("a", thanos(start))));
+        // Thanos has written a block of late samples.
+        assert!(is_lost(service.wait(2 * HOUR).set("a", thanos(whole_block))));
+        assert!(is_lost(service.set("a", [with_volume(start)])));
+    }
+}
+
 #[test]
 fn a_volume_of_thanos_that_nothing_has_watched_may_have_had_a_predecessor() {
     let receiver = |mint| [Member::up("a", Arc::new(info("receive", &["edge/ring-0"], mint, i64::MAX)))];
@@ -1185,7 +1220,13 @@ fn a_volume_of_thanos_that_nothing_has_watched_may_have_had_a_predecessor() {
     let start = (START - HOUR) / (2 * HOUR) * (2 * HOUR);
     let mut service = Service::new();
     service.set("a", receiver(start));
-    assert_eq!([-5 * HOUR, -HOUR, 0].map(|time| has_hint(&service, start + time)), [false, true, false]);
+    assert_eq!(
+        [-5 * HOUR, -HOUR, 0, 4 * HOUR].map(|time| has_hint(&service, start + time)),
+        [false, true, true, false]
+    );
+    assert!(has_hint(Service::new().set("a", [with_volume(start)]), start - HOUR));
+    let empty = Member::up("a", Arc::new(info("receive", &[], i64::MIN, i64::MAX)));
+    assert!(has_hint(Service::new().set("a", [empty]), START - HOUR));
     service.set("store", [up("store", info("store", &["edge/ring-0"], 0, start + HOUR))]);
     assert!(!has_hint(&service, start - HOUR));
 }

@@ -198,6 +198,8 @@ pub struct Inherited {
     pub label_sets: Vec<Labels>,
     /// For each label set, the time of its last sample, or `i64::MIN` without any. Empty if that is unknown.
     pub last_times: Vec<i64>,
+    /// For each label set, the start of its first block, or `i64::MAX` without any. Earlier versions do not announce it.
+    pub first_times: Vec<i64>,
     /// The times of their samples.
     pub times: TimeRange,
     /// The times of the samples that cannot be taken over.
@@ -392,6 +394,7 @@ impl EndpointInfo {
                             .map_or(TimeRange::EMPTY, |&[mint, maxt]| TimeRange::new(mint, maxt)),
                         uploaded,
                         last_times: shards.inherited.iter().skip(5).copied().collect(),
+                        first_times: shards.inherited_first_times.clone(),
                     }),
                     newest_block: shards.in_blocks.get(2).copied(),
                     rules: shards.rule_labels.map(|labels| RuleSet {
@@ -518,6 +521,7 @@ impl EndpointInfo {
                                 .chain(all.last_times.clone())
                         })
                         .collect(),
+                    inherited_first_times: shards.inherited.iter().flat_map(|all| all.first_times.clone()).collect(),
                     inherited_label_sets: shards
                         .inherited
                         .iter()

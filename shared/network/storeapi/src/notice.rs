@@ -26,7 +26,7 @@ const SECOND_ADDRESS: &str = "has never answered. It counts as a second address 
      a server of its own, its data are missing";
 const UNSEEN_SERVERS: &str = "If a receiver or store has not been in DNS since then, its data may be missing; \
      with --farview.query-service, a query service learns of it from the others";
-const EARLIER_VOLUME: &str = "If it has had another volume before, the last samples of that one may be missing";
+const EARLIER_VOLUME: &str = "If it has replaced a lost volume, the last samples of that one are missing";
 const MANY_VOLUMES: &str = "Further ones may be missing too; restore them, or declare them gone";
 const UNTOLD_SHARDS: &str =
     "Thanos does not announce its shards, so this answer lacks blocks if one of them has no store";
@@ -240,9 +240,9 @@ pub fn unseen_servers(name: &str, since: &str) -> Notice {
     Notice::info(format!("the addresses of {name} are known only since {since}. {UNSEEN_SERVERS}"))
 }
 
-/// Returns the hint about a receiver of Thanos that may have lost a volume while nothing has watched it.
-pub fn earlier_volume(address: &str, start: &str) -> Notice {
-    Notice::info(format!("the receiver {address} of Thanos has no samples from before {start}. {EARLIER_VOLUME}"))
+/// Returns the hint about receivers that may have lost a volume of Thanos while nothing has watched it.
+pub fn earlier_volume(addresses: &str) -> Notice {
+    Notice::info(format!("a volume of Thanos on {addresses} was new at about the requested times. {EARLIER_VOLUME}"))
 }
 
 /// Returns the hint that the list of lost volumes is full.

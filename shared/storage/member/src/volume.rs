@@ -117,6 +117,7 @@ pub(crate) fn take_over(
     let label_sets = tsdbs.iter().map(|(_, labels)| labels.clone()).collect();
     let (report, state) = watch::channel(Inherited {
         last_times: Vec::new(),
+        first_times: Vec::new(),
         label_sets,
         times: TimeRange::new(0, bucket.now()),
         lost: TimeRange::EMPTY,
@@ -135,12 +136,16 @@ pub(crate) fn take_over(
                 let with_samples = blocks(folder).filter(|meta| meta.stats.num_samples > 0);
                 with_samples.map(|meta| meta.range().maxt).max().unwrap_or(i64::MIN)
             };
-            (times.fold(TimeRange::EMPTY, TimeRange::union), lost, all.iter().map(last_time).collect())
+            let first_time =
+                |(folder, _): &Tsdb| blocks(folder).map(|meta| meta.range().mint).min().unwrap_or(i64::MAX);
+            let ends = (all.iter().map(first_time).collect(), all.iter().map(last_time).collect());
+            (times.fold(TimeRange::EMPTY, TimeRange::union), lost, ends)
         };
-        let (times, lost, last_times) = farview_journal::compute(recover_all).await;
+        let (times, lost, (first_times, last_times)) = farview_journal::compute(recover_all).await;
         report.send_modify(|state| {
             state.times = times;
             state.lost = lost;
+            state.first_times = first_times;
             state.last_times = last_times;
         });
         let mut round = 0;

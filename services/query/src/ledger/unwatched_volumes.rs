@@ -1,0 +1,67 @@
+//! Tells of the times at which a receiver of Thanos may have lost a volume, if nothing has [stored](super::stored_volumes) that.
+//!
+//! For example, the query service starts at 12:10, and the first sample of `receive-0` is that of 12:05. The pod may be new, or may have lost a
+//! volume. Answers about the hours before 12:10 have an info, also after Farview has taken over the new volume.
+
+use super::empty_volumes::{BLOCK_ALIGNMENT, is_receiver_of_thanos};
+use super::record::Record;
+use super::unseen::MAX_BLOCK_AGE;
+use super::{Api, EndpointCriteria, Ledger};
+use farview_model::time::unix_millis;
+use farview_model::{Labels, TimeRange};
+use farview_storeapi::{AbandonedKind, EndpointInfo, Notice, Role, notice};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+/// Maximum age of the samples that agents keep during an outage, in ms. A new volume can begin with these.
+const MAX_BACKLOG: i64 = 8 * 3_600_000;
+/// Maximum number of receivers that a hint names.
+const MAX_NAMES: usize = 5;
+
+/// Returns the label sets on the volume of Thanos that a receiver has, each with the time of its first sample in ms.
+fn starts<'a>(record: &'a Record, info: &'a EndpointInfo) -> Option<Vec<(&'a Labels, i64)>> {
+    if is_receiver_of_thanos(record) {
+        let own = record.data.iter().filter(|(labels, _)| !labels.is_empty());
+        return Some(own.map(|(labels, times)| (labels, times.mint)).collect());
+    }
+    let volume = info.shards.as_ref()?.inherited.as_ref().filter(|_| record.role() == Role::Receive)?;
+    (!volume.first_times.is_empty()).then(|| volume.label_sets.iter().zip(volume.first_times.iter().copied()).collect())
+}
+
+impl Ledger {
+    /// Returns a hint if a request asks for the times of a lost volume that may have no entry.
+    pub(crate) fn volumes_hint(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Option<Notice> {
+        let limit = AbandonedKind::LostVolume.limit();
+        // The newest entries are first.
+        let last = self.abandoned.iter().filter(|entry| entry.kind() == AbandonedKind::LostVolume).nth(limit - 1);
+        if criteria.api != Api::Store {
+            return None;
+        }
+        if last.is_some_and(|last| criteria.range.mint <= last.declaration) {
+            return Some(notice::many_volumes(limit));
+        }
+        let is_unwatched = |(record, info): &&(Record, Arc<EndpointInfo>)| {
+            starts(record, info).is_some_and(|starts| self.may_follow_loss(&starts, criteria))
+                && self.is_expected(record, now)
+        };
+        let receivers = self.present.values().filter(is_unwatched).map(|(record, _)| record.address.as_str());
+        let addresses = Vec::from_iter(receivers.take(MAX_NAMES));
+        (!addresses.is_empty()).then(|| notice::earlier_volume(&addresses.join(", ")))
+    }
+
+    /// Reports whether a volume with these [`starts`] may have replaced one with requested samples before this ledger has seen it.
+    fn may_follow_loss(&self, starts: &[(&Labels, i64)], criteria: &EndpointCriteria<'_>) -> bool {
+        let known_since = unix_millis(self.known_since);
+        let start = starts.iter().map(|(_, start)| *start).fold(known_since, i64::min);
+        let end = start.saturating_add(MAX_BACKLOG).min(known_since);
+        // The earlier volume may have had further tenants.
+        let is_selected = |(labels, _): &(&Labels, i64)| criteria.may_match(&self.without_tenant(labels));
+        let has_passed_retention = |&(labels, start): &(&Labels, i64)| {
+            let mut blocks = self.records().filter(|store| store.is_store()).filter_map(|store| store.data.get(labels));
+            start % BLOCK_ALIGNMENT == 0 && blocks.any(|times| times.mint < start && start - 1 <= times.maxt)
+        };
+        criteria.range.overlaps(TimeRange::new(start.saturating_sub(MAX_BLOCK_AGE), end - 1))
+            && (starts.is_empty() || starts.iter().any(is_selected))
+            && !starts.iter().any(has_passed_retention)
+    }
+}
