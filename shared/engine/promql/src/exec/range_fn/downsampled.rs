@@ -115,9 +115,10 @@ fn lacks_samples_before(all: &[Weight], at: usize) -> bool {
 }
 
 /// Returns whether the range of step `k` begins in a gap, so that the growth within its first window is unknown. A chunk begins with a raw sample.
-fn begins_in_gap(task: &Task, k: usize, first: &Weight) -> bool {
+fn begins_in_gap(task: &Task, k: usize, within: &[Weight]) -> bool {
     let start = task.windows.end(k).saturating_sub(task.windows.range);
-    first.is_whole() && first.scrapes > 1.0 && first.span.mint > start.saturating_add(1)
+    within.first().is_some_and(|first| first.is_whole() && first.span.mint > start.saturating_add(1))
+        && within.iter().take(2).any(|weight| weight.scrapes > 1.0)
 }
 
 /// Returns whether an end of the range of step `k` is in or beside a gap. The times and values of the samples in these windows are unknown, and
@@ -127,7 +128,7 @@ fn borders_on_gap(task: &Task, k: usize, all: &[Weight], within: Range<usize>) -
     let start = end.saturating_sub(task.windows.range);
     let is_inside = |at: usize, t: i64| all[at].span.mint <= t && t < all[at].span.maxt;
     !within.is_empty()
-        && (begins_in_gap(task, k, &all[within.start])
+        && (begins_in_gap(task, k, &all[within.clone()])
             || lacks_samples_before(all, within.end) && is_inside(within.end, end)
             || within.len() > 1 && lacks_samples_before(all, within.start + 1) && is_inside(within.start, start))
 }
@@ -227,7 +228,7 @@ fn interpolated(
     let last = within.end - 1;
     // The total before a gap is outside of the range, and so is the growth across that gap.
     if from.is_some() && all[first].span.mint.saturating_sub(time(first - 1)) > all[first].resolution.max(1)
-        || begins_in_gap(task, k, &all[first])
+        || begins_in_gap(task, k, &all[within.clone()])
     {
         return None;
     }
