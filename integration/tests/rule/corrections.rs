@@ -148,6 +148,41 @@ async fn the_incident_of_one_cluster_does_not_wait_for_the_outage_of_another_one
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_alert_gets_the_incident_that_a_ruler_with_remote_write_records_after_its_outage() {
+    let run = async |is_endpoint: bool| {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let inbox = Inbox::start(None).await.unwrap();
+        let (receiver, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+        push(&url, &[series("", "failed", "a", [(now(), 0.0)].into_iter())]).await;
+        let of_query = addresses();
+        let records = "groups: [{name: a, rules: [{record: failures, expr: 'sum(failed)'}]}]";
+        let mut recorder = remote_ruler(dir, records, &url, of_query.0, &inbox).await;
+        let rules = "groups: [{name: a, rules: [{alert: Failed, expr: failures > 0}]}]";
+        let alerts = ruler(dir, ("alerts", "ruler"), rules, of_query.0, &inbox).await;
+        let endpoints = Vec::from_iter([&receiver, &alerts].into_iter().chain(is_endpoint.then_some(&recorder)));
+        let query = query_service(dir, of_query, &endpoints).await;
+        let is_known = if is_endpoint { "failures" } else { "failures and on () farview_rule_heartbeat" };
+        query
+            .until(is_known, &[], "results", |answer| answer.is_complete() && answer.vector().len() == 1)
+            .await
+            .unwrap();
+        recorder.kill().await.unwrap();
+        query.until("failures", &[], "a notice", |answer| !answer.is_complete()).await.unwrap();
+        let lacks_data = async || shown_rule(&alerts, "Failed").await["health"] != "ok";
+        farview_testkit::until("the alerting rule lacks data", lacks_data).await;
+        let began = now();
+        push(&url, &[series("", "failed", "a", [(began, 1.0), (began + 5_000, 0.0)].into_iter())]).await;
+        farview_testkit::until("the incident is over", async || now() > began + 10_000).await;
+        recorder.restart().unwrap();
+        let alert = arrival(&inbox, "Failed", 0, Received::is_firing).await;
+        assert!((0..5_000).contains(&(alert.starts_at - began)), "{alert:?}");
+        query.until("failures", &[], "no notice", Answer::is_complete).await.unwrap();
+    };
+    tokio::join!(run(true), run(false));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn early_results_of_a_ruler_that_is_no_endpoint_get_an_info_and_are_corrected_for_others() {
     const RULES: &str = "groups: [{name: a, rules: [
         {record: seen, expr: 'count by (cluster) (present_over_time(up[8s])) or 0 * count by (cluster) (up)'}]}]";

@@ -253,16 +253,19 @@ impl Deliveries {
         }
         drop(backlogs);
         self.add_other_tenants(&mut senders);
-        let results = streams.iter().flat_map(|stream| rulers::waiting_results(stream, slots, now)).take(MAX_SENDERS);
-        let results = Vec::from_iter(results);
-        results.iter().for_each(|info| self.late.note_result(info.labels.metric_name(), None));
-        let metrics = streams.iter().flat_map(|stream| rulers::recorded_metrics(stream, slots, now)).take(MAX_SENDERS);
-        let metrics = Vec::from_iter(metrics);
+        let of_rulers = streams.iter().flat_map(|stream| self.follow_rulers(stream, slots, now)).take(MAX_SENDERS);
+        *self.announced.lock() = (senders.into_values().chain(of_rulers).collect(), slots);
+    }
+
+    /// Returns the entries about the rulers that write to a tenant, and keeps those that have to outlast their series.
+    fn follow_rulers(&self, stream: &Stream, slots: Slots, now: i64) -> Vec<SenderInfo> {
+        let waiting = rulers::waiting_results(stream, slots, now);
+        waiting.iter().for_each(|info| self.late.note_result(info.labels.metric_name(), None));
+        let metrics = rulers::recorded_metrics(stream, slots, now);
         // Query services recognise the other metrics by their names.
         let unusual = metrics.iter().filter(|info| info.reach.is_none() || !info.labels.metric_name().contains(':'));
-        let early = Vec::from_iter(streams.iter().flat_map(|stream| rulers::early_results(stream, slots)));
-        unusual.chain(&early).for_each(|entry| self.late.adopt(entry, now));
-        *self.announced.lock() = (senders.into_values().chain(results).chain(metrics).collect(), slots);
+        unusual.chain(&rulers::early_results(stream, slots)).for_each(|entry| self.late.adopt(entry, now));
+        [waiting, rulers::heartbeats(stream, slots), metrics].concat()
     }
 
     /// Announces the scrapes that only a silent twin of a sender may have, and watches for their arrival. Returns the twin if rules wait for it.
@@ -446,10 +449,11 @@ impl Deliveries {
         slots: Slots,
     ) -> Interrupted {
         let mut found = Interrupted::new();
+        let recorded = self.late.recorded_metrics();
         for stream in streams {
             stream.each_interrupted(times, slots, |series| {
                 // A ruler that writes to the receivers waits for the sender, so its results stop too.
-                if series.get(METRIC_NAME).is_some_and(is_rule_result) {
+                if series.get(METRIC_NAME).is_some_and(|name| is_rule_result(name) || recorded.contains(name)) {
                     return;
                 }
                 let targets = found.entry(self.sender(stream.external(), series.pairs())).or_default();
@@ -476,9 +480,16 @@ impl Deliveries {
 /// Returns whether rulers write a metric, as far as its name shows that.
 pub(crate) fn is_rule_result(name: &str) -> bool {
     name.contains(':')
-        || ["ALERTS", "farview_rule_alert_", "farview_alert_", "farview_rule_correct", "farview_rule_early_"]
-            .iter()
-            .any(|prefix| name.starts_with(prefix))
+        || [
+            "ALERTS",
+            "farview_rule_alert_",
+            "farview_alert_",
+            "farview_rule_correct",
+            "farview_rule_early_",
+            "farview_rule_heartbeat",
+        ]
+        .iter()
+        .any(|prefix| name.starts_with(prefix))
 }
 
 #[cfg(test)]

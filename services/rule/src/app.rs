@@ -215,6 +215,7 @@ impl farview_bootstrap::App for App {
         let replica_labels = [config.replica_labels(), config.members.member_labels.clone()].concat();
         let common_labels =
             external.without(|name| name.ends_with("replica") || replica_labels.iter().any(|label| label == name));
+        let writer = format!("{:08x}", common_labels.hash64() as u32);
         let store = journal.clone().map(|journal| {
             let own = common_labels.clone();
             let store = JournalStore::new(Arc::clone(&journal), limits, farview_bootstrap::memory_share(20));
@@ -312,7 +313,9 @@ impl farview_bootstrap::App for App {
             concurrency: rules.concurrency,
             fillers: Semaphore::new(FILLERS),
             last_progress: Default::default(),
+            writer,
             abandoned,
+            asked_at: Default::default(),
         });
         let sender_of_log = journal.is_none().then(|| Arc::clone(&shared));
         let step_aside = membership.step_aside.clone();
@@ -347,7 +350,10 @@ impl farview_bootstrap::App for App {
             let client = &facts.shared.client;
             let backlogs = client.late_backlogs.watch(client);
             let corrections = crate::group::write_all_corrections(&facts.shared, facts.board.clone());
-            let all = async { tokio::join!(facts.watch_results(), missing.run(), expiring, backlogs, corrections) };
+            let heartbeat = crate::manager::heartbeat::run(&facts.shared, facts.board.clone());
+            let all = async {
+                tokio::join!(facts.watch_results(), missing.run(), expiring, backlogs, corrections, heartbeat)
+            };
             stop.run_until_cancelled(all).await;
             Ok(())
         });

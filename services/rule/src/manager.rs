@@ -2,6 +2,7 @@
 
 pub(crate) mod expiring;
 mod files;
+pub(crate) mod heartbeat;
 pub(crate) mod missing;
 mod resend;
 

@@ -141,7 +141,11 @@ impl Sender {
 
     fn last_arrival(&self) -> Option<Outstanding> {
         let arrived = self.last_scrape?;
-        let problem = format!("its last scrape that has arrived is that of {}", rfc3339_seconds(arrived));
+        let time = rfc3339_seconds(arrived);
+        let problem = match self.labels.get(METRIC_NAME) {
+            Some(_) => format!("this ruler has not written since {time}; if you have removed it, declare it gone"),
+            None => format!("its last scrape that has arrived is that of {time}"),
+        };
         Some(Outstanding { arrived, until: i64::MAX, problem })
     }
 

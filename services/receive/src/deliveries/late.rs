@@ -255,6 +255,12 @@ impl LateBacklogs {
         }
     }
 
+    /// Returns the metrics of [`Self::note_result`].
+    pub(super) fn recorded_metrics(&self) -> BTreeSet<String> {
+        let senders = &self.0.lock().senders;
+        senders.get(RESULTS).into_iter().flat_map(|all| all.metrics.iter().chain(all.reaches.keys())).cloned().collect()
+    }
+
     /// Records an entry that a query service or a ruler has sent. It has the same form as those of [`Self::announced`].
     pub(crate) fn adopt(&self, entry: &SenderInfo, now: i64) {
         if entry.name == RESULTS {

@@ -1,4 +1,4 @@
-//! Finds out which metrics a ruler with remote write records, for which results it waits, and which ones it has stored too early.
+//! Finds out which metrics a ruler with remote write records, for which results it waits, which ones it has stored too early, and whether it still runs.
 //!
 //! Such a ruler need not be an endpoint of the query services, so it may be unable to announce them itself. But it writes its progress
 //! beside its results, with a series for each rule that lacks data, and the series of [`corrections`].
@@ -7,12 +7,15 @@ use farview_head::{SeriesRef, Stream};
 use farview_model::{Labels, METRIC_NAME, Matcher, Slots, TimeRange};
 use farview_storeapi::notice::take_labels;
 use farview_storeapi::{SenderInfo, corrections};
+use std::collections::BTreeMap;
 
 const PROGRESS: &str = "farview_rule_evaluated_timestamp_seconds";
 /// Maximum age of the progress of a ruler that still runs, in ms.
 const MAX_AGE: i64 = 5 * 60_000;
 /// Time after which results that wait are announced, in ms.
 const WAITING_AFTER: i64 = 20_000;
+/// The longest `query_offset` that counts, in ms.
+const MAX_OFFSET: i64 = 24 * 3_600_000;
 /// The default interval of rules, in ms.
 const DEFAULT_INTERVAL: i64 = 60_000;
 
@@ -61,6 +64,38 @@ pub(super) fn recorded_metrics(stream: &Stream, slots: Slots, now: i64) -> Vec<S
         .iter()
         .filter_map(describe)
         .collect()
+}
+
+/// Returns the rulers as steady senders, whose other labels are the metrics that they record. Each member can have some of these series.
+pub(super) fn heartbeats(stream: &Stream, slots: Slots) -> Vec<SenderInfo> {
+    let with_name = |metric: &str| stream.external().with(&Labels::from_pairs([(METRIC_NAME, metric)]));
+    let mut all: BTreeMap<String, SenderInfo> = BTreeMap::new();
+    for metric in [corrections::HEARTBEAT, corrections::PROGRESS] {
+        let marks = stream.select(&[Matcher::equal(METRIC_NAME, metric)], TimeRange::ALL, slots);
+        for mark in marks.iter() {
+            let Some(writer) = mark.get(corrections::WRITER_LABEL) else { continue };
+            let info = all.entry(writer.to_owned()).or_insert_with(|| SenderInfo {
+                name: format!("ruler@{:08x}", with_name(writer).hash64() as u32),
+                labels: with_name(corrections::HEARTBEAT),
+                ..SenderInfo::default()
+            });
+            let last = mark.range().maxt;
+            if metric == corrections::PROGRESS {
+                info.other_labels.extend(mark.get(corrections::METRIC_LABEL).map(with_name));
+            } else if mark.has_ended() {
+                info.last_end = info.last_end.max(Some(last));
+            } else if info.last_scrape < Some(last) {
+                let offset = super::targets::samples_of(stream, &mark.id(), TimeRange::new(last, last)).values.pop();
+                // Its results are missing from that much earlier.
+                let offset = ((offset.unwrap_or(0.0) * 1_000.0) as i64).clamp(0, MAX_OFFSET);
+                info.interval = corrections::HEARTBEAT_INTERVAL + offset;
+                info.last_scrape = Some(last);
+                info.next_scrape = Some(last.saturating_add(corrections::HEARTBEAT_INTERVAL));
+                info.is_steady = true;
+            }
+        }
+    }
+    all.into_values().collect()
 }
 
 /// Returns the entries of [`SenderInfo::EARLY_RESULTS`].

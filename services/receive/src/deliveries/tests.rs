@@ -807,6 +807,20 @@ fn a_target_between_two_scrapes_has_not_stopped_with_another_sender() {
 }
 
 #[test]
+fn a_recorded_metric_without_a_colon_is_no_series_of_a_silent_sender() {
+    let head = Head::new(0);
+    add_series(&head, ["a", "central", "errors", "node"], (0..=30).map(|minute| minute * MINUTE), 1.0);
+    add(&head, "up", (0..=30).map(|minute| minute * MINUTE), 1.0);
+    for (is_recorded, count) in [(false, 1), (true, 0)] {
+        let deliveries = deliveries();
+        if is_recorded {
+            deliveries.late.note_result("errors", Some(0));
+        }
+        assert_eq!(announced(&deliveries, &head, 33 * MINUTE).unwrap().other_labels.len(), count);
+    }
+}
+
+#[test]
 fn the_results_of_a_ruler_wait_until_its_mark_has_ended() {
     let head = Head::new(0);
     let mark = [

@@ -11,6 +11,7 @@ use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
 use farview_shards::Shards;
 use farview_storeapi::{EndpointInfo, RuleSet, StoreInfo, TsdbInfo};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{OnceCell, watch};
 use tokio::time::{Instant, sleep};
@@ -69,6 +70,7 @@ impl RulerInfo {
 #[async_trait]
 impl Info for RulerInfo {
     async fn info(&self, request: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
+        self.shared.asked_at.store(crate::clock::now(), Ordering::Relaxed);
         let mut shards = self.shards.info();
         self.wait_for_past(shards.slots).await;
         // All owners of a slot have the same data.

@@ -2,6 +2,7 @@
 //!
 //! They need not have the labels of the data that are missing, so their readers in other rulers would otherwise take them for ended.
 
+use crate::book::RuleEntry;
 use crate::clock::now;
 use crate::group::Shared;
 use crate::status::{Board, Health};
@@ -20,6 +21,20 @@ fn sender((labels, writer): (Labels, Option<u32>), complete_until: i64, is_backl
     let suffix = writer.map(|writer| format!("-{writer:x}")).unwrap_or_default();
     let name = format!("ruler@{:08x}{suffix}", labels.hash64() as u32);
     SenderInfo { name, labels, backlog_after: Some(complete_until), is_backlog_new, ..SenderInfo::default() }
+}
+
+/// Returns the recording rules of a ruler with remote write that may have missed times, and do not know that yet. Unlike a ruler with a
+/// journal, it cannot delay its announcement, because it reads its past from the query services.
+fn rules_without_past<'a>(board: &'a Board, shared: &Shared) -> impl Iterator<Item = &'a RuleEntry> {
+    let has_remote_write = shared.history.recent.is_none();
+    let awaits_groups = board.own_groups().next().is_none() && now() - shared.history.earlier.started < WAITING_AFTER;
+    let all = board.book.rules.iter().zip(&board.rules).filter(move |(entry, status)| {
+        has_remote_write
+            && entry.rule.alerting.is_none()
+            && board.book.groups[entry.group].strategy != Strategy::Warn
+            && status.as_ref().map_or(awaits_groups, |status| status.lock().cursor.is_none())
+    });
+    all.map(|(entry, _)| entry)
 }
 
 /// Returns the results that wait for missing data, or for the evaluation of the times for which these have returned. Others wait
@@ -71,6 +86,10 @@ pub(super) fn results(board: &Board, external: &Labels, shared: &Shared) -> Vec<
         {
             gap.unseen().patterns().iter().for_each(|pattern| add(pattern.labels.clone(), gap.first));
         }
+    }
+    for entry in rules_without_past(board, shared) {
+        let labels = Labels::from_pairs([(METRIC_NAME, entry.rule.name.as_str())]);
+        all.insert((labels, Some(entry.writer)), (now() - shared.catch_up, true));
     }
     let alerts = Labels::from_pairs([(METRIC_NAME, ALERTS)]);
     if let Some(since) = output.unsent_since(&alerts) {

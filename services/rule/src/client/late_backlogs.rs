@@ -44,6 +44,8 @@ struct State {
     answered: i64,
     /// Whether some sender pushes scrapes steadily.
     has_senders: bool,
+    /// Whether a query service of Farview has answered.
+    has_farview: bool,
     /// The recorded metrics without a colon in their name.
     recorded: HashSet<String>,
     /// The times of [early results](farview_storeapi::SenderInfo::EARLY_RESULTS), in the order in which they became known.
@@ -121,6 +123,11 @@ impl LateBacklogs {
         self.state.lock().has_senders
     }
 
+    /// Returns whether a query service of Farview has answered.
+    pub(crate) fn has_farview(&self) -> bool {
+        self.state.lock().has_farview
+    }
+
     /// Asks again and again. Does not return.
     pub(crate) async fn watch(&self, client: &Client) {
         self.has_answer.notified().await;
@@ -132,6 +139,7 @@ impl LateBacklogs {
             let answer = client.probe_backlogs(TimeRange::new(asked - lookback, asked)).await;
             if let Ok(answer) = &answer {
                 let mut state = self.state.lock();
+                state.has_farview |= answer.is_from_farview;
                 state.has_senders = answer.notes.iter().any(|note| notice::quotes_steady_senders(note));
                 let recorded = answer.notes.iter().flat_map(|note| notice::parse_recorded_metrics(note));
                 state.recorded = recorded.map(str::to_owned).collect();

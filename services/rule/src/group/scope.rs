@@ -15,6 +15,7 @@ use farview_promql::engine::Engine;
 use farview_rules::{Context, Restore, Sample};
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -31,6 +32,8 @@ pub(crate) struct Shared {
     pub(crate) notifier: Notifier,
     pub(crate) metrics: Metrics,
     pub(crate) external: Labels,
+    /// The value of [`WRITER_LABEL`](farview_storeapi::corrections::WRITER_LABEL).
+    pub(crate) writer: String,
     pub(crate) external_url: String,
     pub(crate) restore: Restore,
     /// `--resend-delay`, in ms.
@@ -45,6 +48,8 @@ pub(crate) struct Shared {
     pub(crate) last_progress: Mutex<Option<(Ticket, Sample)>>,
     /// The data that stored results lack.
     pub(crate) abandoned: farview_member::AbandonedList,
+    /// The last time at which a query service has asked it as an endpoint, in ms.
+    pub(crate) asked_at: AtomicI64,
 }
 
 impl Shared {

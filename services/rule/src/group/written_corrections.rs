@@ -13,7 +13,9 @@ use crate::status::Board;
 use farview_model::{Labels, METRIC_NAME};
 use farview_rules::Sample;
 use farview_storeapi::Abandoned;
-use farview_storeapi::corrections::{DERIVED_LABEL, EARLY_LABELS, EARLY_RESULTS, METRIC_LABEL, PROGRESS, RULER_LABEL};
+use farview_storeapi::corrections::{
+    DERIVED_LABEL, EARLY_LABELS, EARLY_RESULTS, METRIC_LABEL, PROGRESS, RULER_LABEL, WRITER_LABEL,
+};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,15 +27,12 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum time between two samples of a progress, in ms.
 const PROGRESS_INTERVAL: i64 = 60_000;
 
-/// Returns whether the ruler has remote write, and relabelling keeps its own series.
-fn has_remote_write(shared: &Shared) -> bool {
-    shared.history.recent.is_none() && shared.history.stores_progress
-}
-
 /// Sends the corrections of the rule `number` that are computed, and have changed since the last call.
 pub(super) async fn write_changes(scope: &Scope, number: usize) {
     let shared = &scope.shared;
-    let Some(status) = scope.board.rules[number].as_ref().filter(|_| has_remote_write(shared)) else { return };
+    let Some(status) = scope.board.rules[number].as_ref().filter(|_| shared.history.writes_own_series()) else {
+        return;
+    };
     let Ok(added) = shared.history.added_labels(scope.group()).await else { return };
     // The versions of the next process are higher.
     let first_version = shared.history.earlier.started.unsigned_abs() / 1_000;
@@ -49,7 +48,7 @@ pub(super) async fn write_changes(scope: &Scope, number: usize) {
 
 /// Sends an entry of early results. The receivers store and announce it.
 pub(super) fn write_early_results(shared: &Shared, entry: &Abandoned) {
-    if has_remote_write(shared) {
+    if shared.history.writes_own_series() {
         let sender = Labels::from_pairs(&entry.labels);
         let values = [sender.to_string(), entry.since.to_string(), entry.declaration.to_string()];
         let pairs = EARLY_LABELS.into_iter().zip(values).chain([(METRIC_NAME, EARLY_RESULTS.to_owned())]);
@@ -84,6 +83,7 @@ fn progress_labels(shared: &Shared, book: &Book, numbers: &[usize]) -> Labels {
         (METRIC_LABEL, &first.rule.name),
         (RULER_LABEL, &client.rules_id.load(Ordering::Relaxed).to_string()),
         (DERIVED_LABEL, if is_derived { "true" } else { "" }),
+        (WRITER_LABEL, &shared.writer),
         ("rule_group", &book.groups[first.group].id),
     ])
 }
@@ -105,11 +105,11 @@ pub(crate) async fn write_all_corrections(shared: &Arc<Shared>, boards: watch::R
     let backlogs = &shared.client.late_backlogs;
     // For each progress, the time of its last sample and its value, in ms.
     let mut written: HashMap<Labels, (i64, i64)> = HashMap::new();
-    while has_remote_write(shared) {
+    while shared.history.writes_own_series() {
         sleep(CHECK_INTERVAL).await;
         let last_arrival = backlogs.last_arrival();
-        // Without senders, nothing can be late.
-        if !backlogs.are_possible() && last_arrival == 0 {
+        // Other query services do not read these series.
+        if !backlogs.has_farview() {
             continue;
         }
         let board = Arc::clone(&boards.borrow());

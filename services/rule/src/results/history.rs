@@ -329,6 +329,11 @@ impl History {
         self.alerts(Some(&recent), &names, TimeRange::new(oldest, now - group.query_offset)).await.ok()
     }
 
+    /// Returns whether the ruler has remote write, and relabelling keeps the series `farview_rule_*`.
+    pub(crate) fn writes_own_series(&self) -> bool {
+        self.recent.is_none() && self.stores_progress
+    }
+
     /// Returns whether the bucket of the journal fails.
     pub(crate) fn lacks_journal(&self) -> bool {
         self.recent.as_ref().is_some_and(|recent| recent.journal.is_unavailable())

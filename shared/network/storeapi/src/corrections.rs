@@ -1,4 +1,4 @@
-//! The series by which a ruler with remote write tells of wrong results. It may be no endpoint, and then nobody can ask it.
+//! The series by which a ruler with remote write tells of wrong and missing results. It may be no endpoint, and then nobody can ask it.
 //!
 //! For example, `errors{cluster="west"}` is stored as 0 for 12:10, and a late backlog makes that 7. The ruler writes the 7 to
 //! `farview_rule_correction{cluster="west", farview_metric="errors", farview_version="1"}`, and then advances the [`PROGRESS`] of `errors`.
@@ -14,7 +14,13 @@ pub const CORRECTION: &str = "farview_rule_correction";
 pub const PROGRESS: &str = "farview_rule_corrected_timestamp_seconds";
 /// The metric with a series for each entry of [early results](crate::SenderInfo::EARLY_RESULTS).
 pub const EARLY_RESULTS: &str = "farview_rule_early_results";
+/// The metric that a ruler writes while it runs and is no endpoint. Its value is the longest `query_offset`, in seconds.
+pub const HEARTBEAT: &str = "farview_rule_heartbeat";
+/// The time between two samples of [`HEARTBEAT`], in ms.
+pub const HEARTBEAT_INTERVAL: i64 = 10_000;
 
+/// The label of [`PROGRESS`] and [`HEARTBEAT`] with a hash of the labels that a ruler shares with its replicas.
+pub const WRITER_LABEL: &str = "farview_writer";
 /// The label with the name of the recorded metric.
 pub const METRIC_LABEL: &str = "farview_metric";
 /// The label of [`PROGRESS`] with the [ID of the ruler](crate::attached::CORRECTED_FOR).

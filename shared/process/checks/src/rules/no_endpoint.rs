@@ -12,7 +12,7 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
         Finding::new(
             Warning,
             "The ruler is not an endpoint of its query service.",
-            "Queries cannot tell that its recorded series are late. If it stops or lacks data, the alerts of other rulers on these series end.",
+            "While it lacks data, the alerts of other rulers on its series cannot begin. Unless it writes to Farview's receivers, they also end then, and queries cannot tell that its series are late.",
             "Add the gRPC address of the ruler to --endpoint of the query service.",
         )
         .at(Place::address("rule", name))
