@@ -4,6 +4,7 @@ use crate::api::Api;
 use crate::api::raw::Selected;
 use crate::ledger;
 use crate::request::QueryRun;
+use farview_facts::ruler::PROBE_METRIC;
 use farview_model::time::unix_millis;
 use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Series, TimeRange};
 use farview_storeapi::corrections::{CORRECTION, Correction, DERIVED_LABEL, METRIC_LABEL, PROGRESS, RULER_LABEL};
@@ -44,8 +45,10 @@ pub(super) async fn are_outstanding(
     times: TimeRange,
     asker: u64,
 ) -> Result<bool, StoreError> {
-    let with_tenant = Vec::from_iter(matchers.iter().cloned().chain(run.tenant.enforced.clone()));
-    let backlogs = api.endpoints.ledger().late_backlogs(&run.criteria(times, &with_tenant, ledger::Api::Store));
+    // Only the query service next to the receivers knows which metrics without a colon are recorded.
+    let of_labels = matchers.iter().filter(|one| one.name() != METRIC_NAME).cloned().chain(run.tenant.enforced.clone());
+    let of_any_result = Vec::from_iter(of_labels.chain([Matcher::equal(METRIC_NAME, PROBE_METRIC)]));
+    let backlogs = api.endpoints.ledger().late_backlogs(&run.criteria(times, &of_any_result, ledger::Api::Store));
     let arrivals = backlogs.iter().filter_map(|info| match info.cause {
         Cause::LateBacklog(arrived) if !notice::quotes_early_results(&info.text) => Some(arrived),
         _ => None,
