@@ -168,11 +168,12 @@ async fn an_alert_gets_the_incident_that_a_ruler_with_remote_write_records_after
             .await
             .unwrap();
         recorder.kill().await.unwrap();
+        // Without an endpoint, the incident is over before the outage is known.
+        let began = now();
+        push(&url, &[series("", "failed", "a", [(began, 1.0), (began + 5_000, 0.0)].into_iter())]).await;
         query.until("failures", &[], "a notice", |answer| !answer.is_complete()).await.unwrap();
         let lacks_data = async || shown_rule(&alerts, "Failed").await["health"] != "ok";
         farview_testkit::until("the alerting rule lacks data", lacks_data).await;
-        let began = now();
-        push(&url, &[series("", "failed", "a", [(began, 1.0), (began + 5_000, 0.0)].into_iter())]).await;
         farview_testkit::until("the incident is over", async || now() > began + 10_000).await;
         recorder.restart().unwrap();
         let alert = arrival(&inbox, "Failed", 0, Received::is_firing).await;

@@ -6,7 +6,8 @@
 //! For example, the last scrape of `west` is that of 12:00:00. Its rate of errors falls below the threshold at 12:00:20. The evaluation at
 //! 12:00:50 gets the info that `west` is late, and reopens the alert. Alertmanager would have resolved it at 12:01:25.
 //!
-//! A pending alert gets its start back when the sender has delivered, because the rule then evaluates the times before the silence again.
+//! A pending alert gets its start back when the sender has delivered, because the rule then evaluates the times before the silence again. That
+//! also finds an incident which was over before the silence was known.
 //!
 //! A shorter silence is never reported. So the ruler also evaluates the time of each such end again, when these samples have arrived.
 //!
@@ -112,7 +113,7 @@ impl RuleRun {
     }
 
     /// Has the times before a silence evaluated again, when its source has returned and the rules that it reads have corrected these. A pending
-    /// alert may have ended then for lack of samples.
+    /// alert may have ended then for lack of samples, or a short incident may have been missed.
     pub(super) fn replay_before_silences(&mut self, scope: &Scope) {
         let is_over = |pattern: &Pattern, first: &mut i64| {
             let of_inputs = inputs::missing_inputs(scope, self.number, *first, false);
@@ -121,8 +122,9 @@ impl RuleRun {
         };
         let ended = Vec::from_iter(self.silent_since.extract_if(.., is_over));
         let Some(first) = ended.iter().map(|(_, first)| *first).min() else { return };
-        let has_hold = self.state.rule().alerting.as_ref().is_some_and(|alerting| alerting.hold > 0);
-        if has_hold && has_senders(scope) && self.may_be_early(scope) {
+        let group = scope.group();
+        // With a longer offset, a silence is known in time.
+        if group.strategy != Strategy::Warn && group.query_offset < NOTICED_WITHIN {
             self.replay_since(scope, first - NOTICED_WITHIN, ended.into_iter().map(|(pattern, _)| pattern).collect());
         }
     }
