@@ -156,9 +156,11 @@ async fn an_alert_gets_the_incident_that_a_ruler_with_remote_write_records_after
         let (receiver, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
         push(&url, &[series("", "failed", "a", [(now(), 0.0)].into_iter())]).await;
         let of_query = addresses();
-        let records = "groups: [{name: a, rules: [{record: failures, expr: 'sum(failed)'}]}]";
+        let records =
+            "groups: [{name: a, rules: [{record: failures, expr: 'sum(failed)'}, {alert: First, expr: failed > 0}]}]";
         let mut recorder = remote_ruler(dir, records, &url, of_query.0, &inbox).await;
-        let rules = "groups: [{name: a, rules: [{alert: Failed, expr: failures > 0}]}]";
+        let rules = r#"groups: [{name: a, rules: [
+            {alert: Failed, expr: failures > 0}, {alert: Second, expr: 'count(ALERTS{alertname="First"})'}]}]"#;
         let alerts = ruler(dir, ("alerts", "ruler"), rules, of_query.0, &inbox).await;
         let endpoints = Vec::from_iter([&receiver, &alerts].into_iter().chain(is_endpoint.then_some(&recorder)));
         let query = query_service(dir, of_query, &endpoints).await;
@@ -178,6 +180,7 @@ async fn an_alert_gets_the_incident_that_a_ruler_with_remote_write_records_after
         recorder.restart().unwrap();
         let alert = arrival(&inbox, "Failed", 0, Received::is_firing).await;
         assert!((0..5_000).contains(&(alert.starts_at - began)), "{alert:?}");
+        arrival(&inbox, "Second", 0, Received::is_firing).await;
         query.until("failures", &[], "no notice", Answer::is_complete).await.unwrap();
     };
     tokio::join!(run(true), run(false));
@@ -186,9 +189,10 @@ async fn an_alert_gets_the_incident_that_a_ruler_with_remote_write_records_after
 #[tokio::test(flavor = "multi_thread")]
 async fn early_results_of_a_ruler_that_is_no_endpoint_get_an_info_and_are_corrected_for_others() {
     const RULES: &str = "groups: [{name: a, rules: [
-        {record: seen, expr: 'count by (cluster) (present_over_time(up[8s])) or 0 * count by (cluster) (up)'}]}]";
+        {record: seen, expr: 'count by (cluster) (present_over_time(up[8s])) or 0 * count by (cluster) (up)'},
+        {record: lowest, expr: 'min by (cluster) (up)'}]}]";
     const READER: &str = "groups: [{name: b, rules: [
-        {alert: Seen, expr: 'seen > 0'}, {alert: Low, expr: 'min_over_time(seen[1h]) == 0'}]}]";
+        {alert: Short, expr: 'lowest == 0'}, {alert: Seen, expr: 'seen > 0'}, {alert: Low, expr: 'min_over_time(seen[1h]) == 0'}]}]";
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let inbox = Inbox::start(None).await.unwrap();
@@ -202,7 +206,10 @@ async fn early_results_of_a_ruler_that_is_no_endpoint_get_an_info_and_are_correc
     for seconds in [10, 45, 85] {
         farview_testkit::until("the outage lasts", async || now() > end + seconds * 1_000).await;
     }
-    push(&url, &[series("a", "up", "a", ones(end + 5_000, end + 9 * 60_000))]).await;
+    // Its first scrape has failed, before the silence was known.
+    let backlog = ones(end + 5_000, end + 9 * 60_000).map(|(time, _)| (time, f64::from(time > end + 5_000)));
+    push(&url, &[series("a", "up", "a", backlog)]).await;
+    arrival(&inbox, "Short", 0, Received::is_firing).await;
     let has_info = |answer: &Answer| answer.infos().concat().contains("without a query_offset");
     let stored = query.until("min_over_time(seen[1h]) == 0", &[], "the info", has_info).await.unwrap();
     assert_eq!(stored.vector().len(), 1);

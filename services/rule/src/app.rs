@@ -215,7 +215,7 @@ impl farview_bootstrap::App for App {
         let replica_labels = [config.replica_labels(), config.members.member_labels.clone()].concat();
         let common_labels =
             external.without(|name| name.ends_with("replica") || replica_labels.iter().any(|label| label == name));
-        let writer = format!("{:08x}", common_labels.hash64() as u32);
+        let labels_hash = common_labels.hash64() as u32;
         let store = journal.clone().map(|journal| {
             let own = common_labels.clone();
             let store = JournalStore::new(Arc::clone(&journal), limits, farview_bootstrap::memory_share(20));
@@ -313,7 +313,7 @@ impl farview_bootstrap::App for App {
             concurrency: rules.concurrency,
             fillers: Semaphore::new(FILLERS),
             last_progress: Default::default(),
-            writer,
+            labels_hash,
             abandoned,
             asked_at: Default::default(),
         });

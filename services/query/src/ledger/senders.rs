@@ -317,6 +317,21 @@ impl Ledger {
         all
     }
 
+    /// Reports whether a sender is a ruler, and another one has gone on with these results. The name of a ruler changes with its rules.
+    fn has_later_writer(&self, name: &str, sender: &Sender, results: &Labels) -> bool {
+        let Some((of_labels, _)) = name.split_once('.').filter(|_| sender.labels.get(METRIC_NAME).is_some()) else {
+            return false;
+        };
+        let rule = results.get("alertname").unwrap_or(results.metric_name());
+        let mut endpoints = self.records().flat_map(|record| &record.rules);
+        let mut senders = self.senders.iter().filter(|(other, _)| other.starts_with(of_labels));
+        endpoints
+            .any(|rules| Some(rules.started) > sender.last_scrape && (rules.names.contains(rule) || rule == "ALERTS"))
+            || senders.any(|(_, other)| {
+                other.last_scrape > sender.last_scrape && other.other_labels.contains(&results.to_map())
+            })
+    }
+
     /// Describes the senders with `outstanding` samples. That function also gets the time at which a sender was declared gone.
     fn senders_with(
         &self,
@@ -328,11 +343,6 @@ impl Ledger {
             let Outstanding { arrived, until, problem } = outstanding(sender, self.gone_at(name))?;
             // These are the results of a ruler. Rules that select all metrics would wait for each other.
             if sender.labels.get(METRIC_NAME).is_some() && criteria.matches_metric(UNUSED_METRIC) {
-                return None;
-            }
-            if sender.labels.metric_name() == "ALERTS"
-                && sender.labels.get("alertname").is_some_and(|name| !criteria.names_alert(name))
-            {
                 return None;
             }
             // The other targets, and the other shards of its queue, may not have got that far.
@@ -354,9 +364,13 @@ impl Ledger {
         let mut all = Vec::new();
         for (own, sender) in self.senders.iter().filter_map(|entry| Some((missing(entry)?, entry.1))) {
             let sets = [sender.labels.clone()].into_iter().chain(sender.other_labels.iter().map(Labels::from_pairs));
-            all.extend(
-                sets.filter(|labels| criteria.may_match(labels)).map(|labels| Missing { labels, ..own.clone() }),
-            );
+            let is_unnamed_alert = |labels: &Labels| {
+                labels.metric_name() == "ALERTS"
+                    && labels.get("alertname").is_some_and(|name| !criteria.names_alert(name))
+            };
+            let wanted = sets.filter(|labels| criteria.may_match(labels) && !is_unnamed_alert(labels));
+            let missing = wanted.filter(|labels| !self.has_later_writer(&own.address, sender, labels));
+            all.extend(missing.map(|labels| Missing { labels, ..own.clone() }));
         }
         all
     }
@@ -560,6 +574,29 @@ mod tests {
                 ledger.late_senders(&EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL }, at(100));
             assert_eq!(String::from_iter(found.iter().map(|one| format!("{} {}", one.address, one.labels))), expected);
         }
+    }
+
+    #[test]
+    fn a_stopped_ruler_is_missing_for_the_metrics_that_none_with_its_labels_records() {
+        let metric = |name: &&str| Labels::from_pairs([(METRIC_NAME, *name)]);
+        let ruler = |name: &str, minute, metrics: &[&str]| SenderInfo {
+            name: name.to_owned(),
+            labels: metric(&"heartbeat"),
+            other_labels: metrics.iter().map(metric).collect(),
+            ..west(minute)
+        };
+        let mut ledger = ledger(0);
+        let stopped = ruler("ruler@a.1", 90, &["continued", "own", "common"]);
+        announce(
+            &mut ledger,
+            100,
+            vec![stopped, ruler("ruler@a.2", 100, &["continued"]), ruler("ruler@b.1", 100, &["common"])],
+        );
+        let count = |name| {
+            let matchers = [Matcher::equal(METRIC_NAME, name)];
+            ledger.late_senders(&EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL }, at(100)).len()
+        };
+        assert_eq!(["continued", "own", "common"].map(count), [0, 1, 1]);
     }
 
     #[test]

@@ -57,7 +57,8 @@ pub(super) fn recorded_metrics(stream: &Stream, slots: Slots, now: i64) -> Vec<S
     let recent = TimeRange::new(now - MAX_AGE, i64::MAX);
     let describe = |mark: SeriesRef<'_>| {
         let reach = mark.get(corrections::DERIVED_LABEL).is_none().then_some(0);
-        Some(SenderInfo::of_result(mark.get(corrections::METRIC_LABEL)?, reach))
+        let metric = mark.get(corrections::METRIC_LABEL).filter(|_| mark.get("alertname").is_none())?;
+        Some(SenderInfo::of_result(metric, reach))
     };
     stream
         .select(&[Matcher::equal(METRIC_NAME, corrections::PROGRESS)], recent, slots)
@@ -69,19 +70,23 @@ pub(super) fn recorded_metrics(stream: &Stream, slots: Slots, now: i64) -> Vec<S
 /// Returns the rulers as steady senders, whose other labels are the metrics that they record. Each member can have some of these series.
 pub(super) fn heartbeats(stream: &Stream, slots: Slots) -> Vec<SenderInfo> {
     let with_name = |metric: &str| stream.external().with(&Labels::from_pairs([(METRIC_NAME, metric)]));
+    let hash = |text: &str| with_name(text).hash64() as u32;
     let mut all: BTreeMap<String, SenderInfo> = BTreeMap::new();
     for metric in [corrections::HEARTBEAT, corrections::PROGRESS] {
         let marks = stream.select(&[Matcher::equal(METRIC_NAME, metric)], TimeRange::ALL, slots);
         for mark in marks.iter() {
             let Some(writer) = mark.get(corrections::WRITER_LABEL) else { continue };
+            let Some((of_labels, of_rules)) = writer.split_once('.') else { continue };
             let info = all.entry(writer.to_owned()).or_insert_with(|| SenderInfo {
-                name: format!("ruler@{:08x}", with_name(writer).hash64() as u32),
+                name: format!("ruler@{:08x}.{:08x}", hash(of_labels), hash(of_rules)),
                 labels: with_name(corrections::HEARTBEAT),
                 ..SenderInfo::default()
             });
             let last = mark.range().maxt;
             if metric == corrections::PROGRESS {
-                info.other_labels.extend(mark.get(corrections::METRIC_LABEL).map(with_name));
+                let Some(results) = mark.get(corrections::METRIC_LABEL).map(with_name) else { continue };
+                let alert = mark.get("alertname").map(|name| results.with(&Labels::from_pairs([("alertname", name)])));
+                info.other_labels.extend(alert.into_iter().chain([results]));
             } else if mark.has_ended() {
                 info.last_end = info.last_end.max(Some(last));
             } else if info.last_scrape < Some(last) {

@@ -23,14 +23,22 @@ fn sender((labels, writer): (Labels, Option<u32>), complete_until: i64, is_backl
     SenderInfo { name, labels, backlog_after: Some(complete_until), is_backlog_new, ..SenderInfo::default() }
 }
 
-/// Returns the recording rules of a ruler with remote write that may have missed times, and do not know that yet. Unlike a ruler with a
+/// Returns the labels by which readers select the results of a rule.
+fn series_of(entry: &RuleEntry) -> Labels {
+    let name = &*entry.rule.name;
+    match entry.rule.alerting {
+        Some(_) => Labels::from_pairs([(METRIC_NAME, ALERTS), ("alertname", name)]),
+        None => Labels::from_pairs([(METRIC_NAME, name)]),
+    }
+}
+
+/// Returns the rules of a ruler with remote write that may have missed times, and do not know that yet. Unlike a ruler with a
 /// journal, it cannot delay its announcement, because it reads its past from the query services.
 fn rules_without_past<'a>(board: &'a Board, shared: &Shared) -> impl Iterator<Item = &'a RuleEntry> {
     let has_remote_write = shared.history.recent.is_none();
     let awaits_groups = board.own_groups().next().is_none() && now() - shared.history.earlier.started < WAITING_AFTER;
     let all = board.book.rules.iter().zip(&board.rules).filter(move |(entry, status)| {
         has_remote_write
-            && entry.rule.alerting.is_none()
             && board.book.groups[entry.group].strategy != Strategy::Warn
             && status.as_ref().map_or(awaits_groups, |status| status.lock().cursor.is_none())
     });
@@ -45,11 +53,7 @@ pub(super) fn results(board: &Board, external: &Labels, shared: &Shared) -> Vec<
     for (number, status) in board.own_groups().flat_map(|group| board.rules_of(group)) {
         let entry = &board.book.rules[number];
         let group = &board.book.groups[entry.group];
-        let name = &*entry.rule.name;
-        let own = match entry.rule.alerting {
-            Some(_) => Labels::from_pairs([(METRIC_NAME, ALERTS), ("alertname", name)]),
-            None => Labels::from_pairs([(METRIC_NAME, name)]),
-        };
+        let own = series_of(entry);
         let status = status.lock();
         // A ruler that has taken over a group knows at once that it has missed times.
         let is_starting = matches!(status.health, Health::Unknown);
@@ -88,8 +92,7 @@ pub(super) fn results(board: &Board, external: &Labels, shared: &Shared) -> Vec<
         }
     }
     for entry in rules_without_past(board, shared) {
-        let labels = Labels::from_pairs([(METRIC_NAME, entry.rule.name.as_str())]);
-        all.insert((labels, Some(entry.writer)), (now() - shared.catch_up, true));
+        all.insert((series_of(entry), Some(entry.writer)), (now() - shared.catch_up, true));
     }
     let alerts = Labels::from_pairs([(METRIC_NAME, ALERTS)]);
     if let Some(since) = output.unsent_since(&alerts) {

@@ -37,14 +37,16 @@ fn has_senders(scope: &Scope) -> bool {
     client.late_backlogs.are_possible() || !client.silent_agents.senders().is_empty()
 }
 
+/// Returns whether a group waits for missing data, but evaluates the first times of a silence before that is known.
+pub(super) fn notices_late(scope: &Scope) -> bool {
+    let group = scope.group();
+    group.strategy != Strategy::Warn && group.query_offset < NOTICED_WITHIN
+}
+
 impl RuleRun {
     /// Returns whether its results can change before the silence of a sender is known.
-    pub(super) fn may_be_early(&self, scope: &Scope) -> bool {
-        let group = scope.group();
-        // With a longer offset, a silence is known in time.
-        group.strategy != Strategy::Warn
-            && group.query_offset < NOTICED_WITHIN
-            && Rules::behind(scope, self.number).has_range()
+    fn may_be_early(&self, scope: &Scope) -> bool {
+        notices_late(scope) && Rules::behind(scope, self.number).has_range()
     }
 
     /// Returns the alerts that the evaluation for the time `t` could end too early.
@@ -122,9 +124,7 @@ impl RuleRun {
         };
         let ended = Vec::from_iter(self.silent_since.extract_if(.., is_over));
         let Some(first) = ended.iter().map(|(_, first)| *first).min() else { return };
-        let group = scope.group();
-        // With a longer offset, a silence is known in time.
-        if group.strategy != Strategy::Warn && group.query_offset < NOTICED_WITHIN {
+        if notices_late(scope) {
             self.replay_since(scope, first - NOTICED_WITHIN, ended.into_iter().map(|(pattern, _)| pattern).collect());
         }
     }

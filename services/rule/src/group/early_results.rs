@@ -1,6 +1,6 @@
 //! Corrects the results that a recording rule has stored before the silence of a sender was known.
 //!
-//! Without a `query_offset`, a rate falls as soon as a scrape is overdue. The gap of the rule begins only when answers mention the silence.
+//! Without a `query_offset`, a rate falls as soon as a scrape is overdue, and a gauge keeps its last value. The gap of the rule begins only when answers mention the silence.
 //! So when the sender has delivered, the ruler [corrects](super::corrections) the times just before that gap.
 //!
 //! For example, the last scrape of `west` is that of 12:00:00. The result of 12:00:20 is 0.75, and the gap begins at 12:00:30. When `west` has
@@ -9,6 +9,7 @@
 //! The invariant: a result that a noticed silence has made wrong is announced. From that, each process corrects it for its readers.
 
 use super::corrections::correct_results;
+use super::early_ends::notices_late;
 use super::inputs;
 use super::rule::RuleRun;
 use super::scope::Scope;
@@ -26,7 +27,7 @@ impl RuleRun {
         let group = scope.group();
         let is_sender = |pattern: &Pattern| pattern.source.starts_with(SenderInfo::COMPONENT);
         let senders = Vec::from_iter(returned.into_iter().filter(is_sender));
-        if senders.is_empty() || self.state.rule().alerting.is_some() || !self.may_be_early(scope) {
+        if senders.is_empty() || self.state.rule().alerting.is_some() || !notices_late(scope) {
             return;
         }
         let last = group.schedule.previous(first);

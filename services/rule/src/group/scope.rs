@@ -1,7 +1,7 @@
 //! The clients and settings with which the rules of a group are evaluated.
 
 use super::overlap::Overlap;
-use crate::book::GroupEntry;
+use crate::book::{Book, GroupEntry};
 use crate::client::Client;
 use crate::clock::duration;
 use crate::metrics::{GroupMetrics, Metrics};
@@ -32,8 +32,8 @@ pub(crate) struct Shared {
     pub(crate) notifier: Notifier,
     pub(crate) metrics: Metrics,
     pub(crate) external: Labels,
-    /// The value of [`WRITER_LABEL`](farview_storeapi::corrections::WRITER_LABEL).
-    pub(crate) writer: String,
+    /// A hash of the labels that it shares with its replicas.
+    pub(crate) labels_hash: u32,
     pub(crate) external_url: String,
     pub(crate) restore: Restore,
     /// `--resend-delay`, in ms.
@@ -53,6 +53,12 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Returns the value of [`WRITER_LABEL`](farview_storeapi::corrections::WRITER_LABEL).
+    pub(crate) fn writer(&self, book: &Book) -> String {
+        let names = Labels::from_pairs(book.rules.iter().map(|entry| (&entry.rule.name, "1")));
+        format!("{:08x}.{:08x}", self.labels_hash, names.hash64() as u32)
+    }
+
     /// Returns the time after which the firing alerts of a group are sent again, in ms.
     pub(crate) fn resend_period(&self, group: &GroupEntry) -> i64 {
         group.schedule.interval.max(self.resend_delay)

@@ -7,11 +7,11 @@
 
 use super::corrections::{correct_for_others, unchecked_times};
 use super::scope::{Scope, Shared};
-use crate::book::Book;
+use crate::book::{Book, RuleEntry};
 use crate::clock::now;
 use crate::status::Board;
 use farview_model::{Labels, METRIC_NAME};
-use farview_rules::Sample;
+use farview_rules::{ALERTS, Sample};
 use farview_storeapi::Abandoned;
 use farview_storeapi::corrections::{
     DERIVED_LABEL, EARLY_LABELS, EARLY_RESULTS, METRIC_LABEL, PROGRESS, RULER_LABEL, WRITER_LABEL,
@@ -70,37 +70,37 @@ async fn write_corrections(shared: &Arc<Shared>, board: &Arc<Board>, number: usi
     is_corrected
 }
 
-/// Returns the labels of the progress of some rules, which record one metric in one group.
-fn progress_labels(shared: &Shared, book: &Book, numbers: &[usize]) -> Labels {
+/// Returns the labels of the progress of some rules, which have one name in one group.
+fn progress_labels(shared: &Shared, book: &Book, writer: &str, numbers: &[usize]) -> Labels {
     let client = &shared.client;
     let first = &book.rules[numbers[0]];
+    let is_alert = first.rule.alerting.is_some();
     let is_derived = numbers.iter().flat_map(|number| &book.rules[*number].selectors).any(|selector| {
         selector.recorded.is_some()
             || selector.metric.as_ref().is_none_or(|name| client.late_backlogs.is_recorded(name))
     });
     Labels::from_pairs([
         (METRIC_NAME, PROGRESS),
-        (METRIC_LABEL, &first.rule.name),
+        (METRIC_LABEL, if is_alert { ALERTS } else { &first.rule.name }),
+        ("alertname", if is_alert { &first.rule.name } else { "" }),
         (RULER_LABEL, &client.rules_id.load(Ordering::Relaxed).to_string()),
         (DERIVED_LABEL, if is_derived { "true" } else { "" }),
-        (WRITER_LABEL, &shared.writer),
+        (WRITER_LABEL, writer),
         ("rule_group", &book.groups[first.group].id),
     ])
 }
 
-/// Returns the numbers of the recording rules of this member, with one list for each group and metric.
-fn recorders(board: &Board) -> Vec<Vec<usize>> {
-    let mut all: BTreeMap<(usize, &str), Vec<usize>> = BTreeMap::new();
+/// Returns the numbers of the rules of this member, with one list for each group and name.
+fn namesakes(board: &Board) -> Vec<Vec<usize>> {
+    let mut all: BTreeMap<(usize, &str, bool), Vec<usize>> = BTreeMap::new();
     for number in board.own_groups().flat_map(|group| board.book.groups[group].rules.clone()) {
-        let entry = &board.book.rules[number];
-        if entry.rule.alerting.is_none() {
-            all.entry((entry.group, &entry.rule.name)).or_default().push(number);
-        }
+        let RuleEntry { group, rule, .. } = &board.book.rules[number];
+        all.entry((*group, &rule.name, rule.alerting.is_some())).or_default().push(number);
     }
     all.into_values().collect()
 }
 
-/// Sends the corrections of each late backlog, and the progress of each recorded metric. Does not return if the ruler has remote write.
+/// Sends the corrections of each late backlog, and the progress of each rule. Does not return if the ruler has remote write.
 pub(crate) async fn write_all_corrections(shared: &Arc<Shared>, boards: watch::Receiver<Arc<Board>>) {
     let backlogs = &shared.client.late_backlogs;
     // For each progress, the time of its last sample and its value, in ms.
@@ -115,14 +115,15 @@ pub(crate) async fn write_all_corrections(shared: &Arc<Shared>, boards: watch::R
         let board = Arc::clone(&boards.borrow());
         let counted = backlogs.counted_until();
         let previous = std::mem::take(&mut written);
-        for numbers in recorders(&board) {
+        let writer = shared.writer(&board.book);
+        for numbers in namesakes(&board) {
             let mut corrected = counted;
-            for number in &numbers {
+            for number in numbers.iter().filter(|number| board.book.rules[**number].rule.alerting.is_none()) {
                 let is_current = counted.is_some() && Arc::ptr_eq(&board, &boards.borrow());
                 let is_corrected = is_current && write_corrections(shared, &board, *number).await;
                 corrected = corrected.filter(|_| is_corrected);
             }
-            let labels = progress_labels(shared, &board.book, &numbers);
+            let labels = progress_labels(shared, &board.book, &writer, &numbers);
             let mut last = previous.get(&labels).copied().unwrap_or_default();
             let (time, value) = last;
             let corrected = corrected.unwrap_or(value);

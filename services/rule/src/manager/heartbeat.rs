@@ -32,24 +32,25 @@ fn has_caught_up(board: &Board, started: i64) -> bool {
 
 /// Writes the heartbeat. Does not return if the ruler has remote write.
 pub(crate) async fn run(shared: &Shared, board: watch::Receiver<Arc<Board>>) {
-    let labels = Labels::from_pairs([(METRIC_NAME, HEARTBEAT), (WRITER_LABEL, &shared.writer)]);
     let started = now();
     let mut is_running = false;
-    let mut has_ended = false;
+    let labels_of =
+        |board: &Board| Labels::from_pairs([(METRIC_NAME, HEARTBEAT), (WRITER_LABEL, &shared.writer(&board.book))]);
+    // The series that has no stale marker. The previous process may have left one.
+    let mut open = Some(labels_of(&board.borrow()));
     while shared.history.writes_own_series() {
         sleep(duration(HEARTBEAT_INTERVAL)).await;
         let board = Arc::clone(&board.borrow());
         // Until then, readers have to wait for the results that the previous process has left out.
         is_running |= has_caught_up(&board, started) || board.knows_past() && now() - started > MAX_WAIT;
-        if !shared.client.late_backlogs.has_farview() {
+        let is_endpoint = now() - shared.asked_at.load(Ordering::Relaxed) < ASKED_WITHIN;
+        if !shared.client.late_backlogs.has_farview() || !is_endpoint && !is_running {
             continue;
         }
-        let is_endpoint = now() - shared.asked_at.load(Ordering::Relaxed) < ASKED_WITHIN;
-        let sample = match is_endpoint {
-            true => (!has_ended).then(|| Sample::stale(labels.clone(), now())),
-            false => is_running.then(|| Sample::float(labels.clone(), now(), board.book.max_offset() as f64 / 1_000.0)),
-        };
-        has_ended = is_endpoint;
-        shared.output.push(Vec::from_iter(sample), false);
+        let current = (!is_endpoint).then(|| labels_of(&board));
+        let ended = std::mem::replace(&mut open, current.clone()).filter(|previous| current.as_ref() != Some(previous));
+        let offset = board.book.max_offset() as f64 / 1_000.0;
+        let samples = current.map(|labels| Sample::float(labels, now(), offset)).into_iter();
+        shared.output.push(samples.chain(ended.map(|labels| Sample::stale(labels, now()))).collect(), false);
     }
 }

@@ -10,7 +10,7 @@ use farview_model::{Labels, METRIC_NAME};
 
 /// The metric of the samples that replace stored results.
 pub const CORRECTION: &str = "farview_rule_correction";
-/// The metric with a series for each recorded metric. The corrections for all backlogs that have arrived up to its value are written.
+/// The metric with a series for each recorded metric and each name of an alert. The corrections for all backlogs that have arrived up to its value are written.
 pub const PROGRESS: &str = "farview_rule_corrected_timestamp_seconds";
 /// The metric with a series for each entry of [early results](crate::SenderInfo::EARLY_RESULTS).
 pub const EARLY_RESULTS: &str = "farview_rule_early_results";
@@ -19,7 +19,8 @@ pub const HEARTBEAT: &str = "farview_rule_heartbeat";
 /// The time between two samples of [`HEARTBEAT`], in ms.
 pub const HEARTBEAT_INTERVAL: i64 = 10_000;
 
-/// The label of [`PROGRESS`] and [`HEARTBEAT`] with a hash of the labels that a ruler shares with its replicas.
+/// The label of [`PROGRESS`] and [`HEARTBEAT`] that tells rulers apart. It has a hash of the labels that a ruler shares with its
+/// replicas, a dot, and a hash of the names of its rules.
 pub const WRITER_LABEL: &str = "farview_writer";
 /// The label with the name of the recorded metric.
 pub const METRIC_LABEL: &str = "farview_metric";

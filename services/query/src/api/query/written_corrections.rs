@@ -7,7 +7,9 @@ use crate::request::QueryRun;
 use farview_facts::ruler::PROBE_METRIC;
 use farview_model::time::unix_millis;
 use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Series, TimeRange};
-use farview_storeapi::corrections::{CORRECTION, Correction, DERIVED_LABEL, METRIC_LABEL, PROGRESS, RULER_LABEL};
+use farview_storeapi::corrections::{
+    CORRECTION, Correction, DERIVED_LABEL, METRIC_LABEL, PROGRESS, RULER_LABEL, WRITER_LABEL,
+};
 use farview_storeapi::{Cause, StoreError, notice};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -55,11 +57,13 @@ pub(super) async fn are_outstanding(
     });
     let Some(arrived) = arrivals.max() else { return Ok(false) };
     let now = unix_millis(farview_host::now());
-    let of_name = matchers.iter().filter(|one| one.name() == METRIC_NAME);
+    // Alerts have no corrections.
+    let is_recorded = Matcher::equal("alertname", "");
+    let of_name = matchers.iter().filter(|one| one.name() == METRIC_NAME).chain([&is_recorded]);
     let mut all = select(api, run, PROGRESS, of_name, TimeRange::new(now - AWAITED_FOR, now + AWAITED_FOR)).await?;
     // The series of a ruler change with its rules.
     all.sort_by_key(|(_, samples)| samples.timestamps.last().copied());
-    let writer = |labels: &Labels| labels.without(|name| [RULER_LABEL, DERIVED_LABEL].contains(&name));
+    let writer = |labels: &Labels| labels.without(|name| [RULER_LABEL, WRITER_LABEL, DERIVED_LABEL].contains(&name));
     let newest = HashMap::<_, _>::from_iter(all.iter().map(|series| (writer(&series.0), series)));
     let mut others = newest.into_values().filter(|(labels, _)| labels.get(RULER_LABEL) != Some(&asker.to_string()));
     Ok(others.any(|(_, samples)| samples.values.last().is_some_and(|until| *until < arrived as f64 / 1_000.0)))
