@@ -21,8 +21,8 @@ use std::time::SystemTime;
 pub(super) const PREFIX: &str = "lost-volume-";
 /// The retention of Thanos leaves at least the samples of this time, in ms.
 const ALWAYS_KEPT: i64 = 30 * 60_000;
-/// The usual durations of the blocks of Thanos are multiples of this one, in ms.
-pub(super) const BLOCK_ALIGNMENT: i64 = 15 * 60_000;
+/// Maximum age of the samples that agents keep during an outage, in ms. A new volume can begin with these.
+pub(super) const MAX_BACKLOG: i64 = 8 * 3_600_000;
 
 pub(super) fn is_receiver_of_thanos(record: &Record) -> bool {
     record.role() == Role::Receive && is_of_thanos(record) && !record.is_lost_volume()
@@ -39,10 +39,15 @@ impl Record {
     }
 }
 
+/// Reports whether a time in ms can be the start of a block of Thanos, which is the first scrape after a full hour.
+pub(super) fn may_begin_block(time: i64) -> bool {
+    time.rem_euclid(3_600_000) <= 60_000
+}
+
 /// Reports whether retention can have removed the samples before `start` from a volume with these `times`. In ms.
 fn is_cut_by_retention(start: i64, times: TimeRange) -> bool {
-    // A new volume can begin that early too, with the backlog of a sender. But it does not begin with a whole block.
-    start % BLOCK_ALIGNMENT == 0 && (times.mint..=times.maxt - ALWAYS_KEPT).contains(&start)
+    let latest = times.maxt - if may_begin_block(start) { ALWAYS_KEPT } else { MAX_BACKLOG };
+    (times.mint..=latest).contains(&start)
 }
 
 /// Returns the start of the samples with these labels on the volume of Thanos that an endpoint has. Farview also tells their end. In ms.
@@ -67,13 +72,14 @@ impl Ledger {
     ) -> Option<bool> {
         let (start, last) = volume_of(endpoint, labels)?;
         let distance = start.abs_diff(times.mint);
-        let later = self.abandoned.iter().filter(|one| one.declaration >= times.maxt && one.labels == labels.to_map());
-        let starts = later.filter_map(|one| one.volume_start);
-        let others = Vec::from_iter(starts.filter(|other| *other != times.mint && !is_cut_by_retention(*other, times)));
+        let entries = self.abandoned.iter().filter(|one| one.labels == labels.to_map());
+        let others = entries.filter_map(|one| Some((one.volume_start?, one.declaration)));
+        let others = Vec::from_iter(others.filter(|(other, _)| *other != times.mint));
         // Another volume has taken its place. Late samples can move the start of that one.
-        if !others.is_empty() {
-            let is_nearest = others.iter().all(|other| distance < other.abs_diff(start));
-            return Some(distance == 0 || last.is_some() && distance <= CLOCK_TOLERANCE.unsigned_abs() && is_nearest);
+        if others.iter().any(|(other, seen)| *seen >= times.maxt && !is_cut_by_retention(*other, times)) {
+            let is_nearest = others.iter().all(|(other, _)| distance < other.abs_diff(start));
+            let is_similar = distance <= CLOCK_TOLERANCE.unsigned_abs() && is_nearest && last >= Some(times.mint);
+            return Some(distance == 0 || is_similar);
         }
         // Farview counts the late samples in the log too, and Thanos a first sample that it has refused.
         let latest_start = times.mint.midpoint(times.maxt).min(times.mint.saturating_add(CLOCK_TOLERANCE));

@@ -1200,7 +1200,7 @@ fn late_samples_on_a_new_volume_do_not_hide_the_loss_of_the_earlier_one() {
     let thanos = |mint| [Member::up("a", Arc::new(info("receive", &["edge/ring-0"], mint, i64::MAX)))];
     let is_lost = |service: &Service| service.between(START - MINUTE, START).contains(&"lost-volume-a".to_owned());
     let whole_block = (START - HOUR) / (2 * HOUR) * (2 * HOUR);
-    for start in [START - 2 * HOUR + 1, START + MINUTE + 1] {
+    for start in [whole_block - 10 * MINUTE, START + MINUTE + 1] {
         let mut service = Service::new();
         service.set("a", thanos(START - DAY + 1)).set("a", [down("a")]).wait(MINUTE);
         assert!(is_lost(service.set("a", thanos(start))));
@@ -1208,6 +1208,28 @@ fn late_samples_on_a_new_volume_do_not_hide_the_loss_of_the_earlier_one() {
         assert!(is_lost(service.wait(2 * HOUR).set("a", thanos(whole_block))));
         assert!(is_lost(service.set("a", [with_volume(start)])));
     }
+}
+
+#[test]
+fn retention_can_move_the_start_of_a_volume_to_the_first_scrape_of_a_block() {
+    let thanos = |mint| [Member::up("a", Arc::new(info("receive", &["edge/ring-0"], mint, i64::MAX)))];
+    // A block begins within an hour if Thanos has restarted then.
+    for start in [START / HOUR * HOUR - 3 * HOUR + 14_321, START / HOUR * HOUR - 9 * HOUR + 20 * MINUTE] {
+        let mut service = Service::new();
+        service.set("a", thanos(START - DAY + 1)).set("a", [down("a")]).wait(MINUTE);
+        assert_eq!(service.set("a", thanos(start)).wait(MINUTE).named(), NOTHING);
+    }
+}
+
+#[test]
+fn a_restored_volume_does_not_stand_for_the_next_one_that_was_lost() {
+    let thanos = |mint| [Member::up("a", Arc::new(info("receive", &["edge/ring-0"], mint, i64::MAX)))];
+    let mut service = Service::new();
+    for number in 0..3 {
+        service.set("a", thanos(START + number * 40_000)).wait(20_000).set("a", [down("a")]).wait(20_000);
+    }
+    service.set("a", [with_volume(START)]).wait(MINUTE);
+    assert!(service.between(START + 50_000, START + 50_000).contains(&"lost-volume-a".to_owned()));
 }
 
 #[test]

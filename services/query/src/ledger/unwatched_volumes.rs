@@ -3,7 +3,7 @@
 //! For example, the query service starts at 12:10, and the first sample of `receive-0` is that of 12:05. The pod may be new, or may have lost a
 //! volume. Answers about the hours before 12:10 have an info, also after Farview has taken over the new volume.
 
-use super::empty_volumes::{BLOCK_ALIGNMENT, is_receiver_of_thanos};
+use super::empty_volumes::{MAX_BACKLOG, is_receiver_of_thanos, may_begin_block};
 use super::record::Record;
 use super::unseen::MAX_BLOCK_AGE;
 use super::{Api, EndpointCriteria, Ledger};
@@ -13,8 +13,6 @@ use farview_storeapi::{AbandonedKind, EndpointInfo, Notice, Role, notice};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// Maximum age of the samples that agents keep during an outage, in ms. A new volume can begin with these.
-const MAX_BACKLOG: i64 = 8 * 3_600_000;
 /// Maximum number of receivers that a hint names.
 const MAX_NAMES: usize = 5;
 
@@ -58,7 +56,7 @@ impl Ledger {
         let is_selected = |(labels, _): &(&Labels, i64)| criteria.may_match(&self.without_tenant(labels));
         let has_passed_retention = |&(labels, start): &(&Labels, i64)| {
             let mut blocks = self.records().filter(|store| store.is_store()).filter_map(|store| store.data.get(labels));
-            start % BLOCK_ALIGNMENT == 0 && blocks.any(|times| times.mint < start && start - 1 <= times.maxt)
+            may_begin_block(start) && blocks.any(|times| times.mint < start && start <= times.maxt)
         };
         criteria.range.overlaps(TimeRange::new(start.saturating_sub(MAX_BLOCK_AGE), end - 1))
             && (starts.is_empty() || starts.iter().any(is_selected))
