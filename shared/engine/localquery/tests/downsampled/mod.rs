@@ -153,6 +153,26 @@ proptest! {
     }
 
     #[test]
+    fn a_counter_with_pauses_differs_by_a_window_or_has_an_info(
+        parts in prop::collection::vec(select(vec![3, 8, 25, 52, 66, 150, 500]), 30),
+        resolution in select(vec![5 * MINUTE, HOUR]),
+        ranges in prop::collection::vec((0..END, select(vec![3, 6, 12]), any::<bool>()), 10),
+    ) {
+        // Runs and pauses of these minutes take turns.
+        let runs = parts.iter().enumerate().flat_map(|(at, minutes)| std::iter::repeat_n(at % 2 == 0, *minutes));
+        let points = Vec::from_iter(steady(MINUTE, 7_000).into_iter().zip(runs).filter(|(_, runs)| *runs).map(|(point, _)| point));
+        let [raw, coarse] = [0, resolution].map(|resolution| Stored::default().with("a", resolution, &points));
+        for (t, windows, is_aligned) in ranges {
+            let t = if is_aligned { t - t % resolution } else { t };
+            let query = format!("increase(x[{}ms])", windows * resolution);
+            let answer = coarse.ask(&query, t);
+            let expected = raw.value(&query, t).unwrap_or(0.0);
+            let is_right = (answer.value.unwrap_or(0.0) - expected).abs() <= (resolution / 1_000 + 120) as f64;
+            prop_assert!(is_right || answer.infos.concat().contains("beside a gap"), "{query} at {t}: {:?} instead of {expected}", answer.value);
+        }
+    }
+
+    #[test]
     fn steady_growth_has_no_dips(blocks in blocks(), has_histograms: bool, t in 5 * HOUR..28 * HOUR) {
         let points = steady(MINUTE, 7_000);
         let raw = Stored::new(has_histograms).with("a", 0, &points);
@@ -177,6 +197,10 @@ proptest! {
             ("sum_over_time(x[3h:10m]) / 18", 1.5 * window),
         ] {
             compare(&raw, &coarse, query, t, tolerance)?;
+        }
+        for (hours, t) in [(2, t), (3, t), (3, t - t % HOUR), (6, t - t % HOUR - 1)] {
+            let infos = coarse.ask(&format!("rate(x[{hours}h])"), t).infos;
+            prop_assert!(!infos.concat().contains("beside a gap"), "{hours} hours until {t}");
         }
     }
 
@@ -294,7 +318,7 @@ fn a_range_beside_a_gap_has_the_growth_across_it_or_an_info() {
                 // Any range can differ by the growth in a window.
                 let is_right = (answer.value.unwrap_or(0.0) - expected).abs() <= 3_700.0;
                 assert!(is_right || has_info, "{query} at {t}: {:?} instead of {expected}", answer.value);
-                assert!(!has_info || [t, t - hours * HOUR].iter().any(|end| (9..=12).contains(&(end / HOUR))), "{t}");
+                assert!(!has_info || [t, t - hours * HOUR].iter().any(|end| (8..=13).contains(&(end / HOUR))), "{t}");
             }
         }
     }
@@ -311,6 +335,15 @@ fn the_growth_in_a_short_run_or_beside_a_short_gap_has_an_info() {
     for (minute, has_info) in [(13 * 60, true), (24 * 60 + 30, true), (28 * 60, false)] {
         let infos = coarse.ask("increase(x[4h])", minute * MINUTE).infos;
         assert_eq!(infos.iter().any(|info| info.contains("beside a gap")), has_info, "{minute}");
+    }
+}
+
+#[test]
+fn a_gap_before_the_last_window_of_a_chunk_has_an_info() {
+    let all = steady(MINUTE, 7_000);
+    for earlier in [400..408, 556..559] {
+        let coarse = Stored::default().with("a", HOUR, &[&all[earlier], &all[610..619]].concat());
+        assert!(coarse.ask("increase(x[3h])", 13 * HOUR).infos.concat().contains("beside a gap"));
     }
 }
 

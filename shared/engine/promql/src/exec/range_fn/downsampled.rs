@@ -39,9 +39,9 @@ impl Weight {
         is_closed.then(|| seconds(0, self.resolution) / self.scrapes)
     }
 
-    /// Returns whether `span` is a whole window. The times of its first and last raw sample are unknown then.
-    fn is_whole(&self) -> bool {
-        self.resolution > 0 && whole_windows(self.span, self.resolution) == self.span
+    /// Returns whether `span` begins with its window, and not at a raw sample.
+    fn has_unknown_start(&self) -> bool {
+        self.resolution > 0 && whole_windows(self.span, self.resolution).mint == self.span.mint
     }
 
     /// Returns the time that an average belongs to, in seconds after `origin` (ms).
@@ -107,18 +107,24 @@ fn follows_gap(all: &[Weight], at: usize) -> bool {
     })
 }
 
-/// Returns whether the window `at` and the one before it lack at least as many samples as a whole window has.
-fn lacks_samples_before(all: &[Weight], at: usize) -> bool {
-    let Some([before, own]) = at.checked_sub(1).and_then(|before| all.get(before..=at)) else { return false };
-    let usual = all[at.saturating_sub(2)..].iter().take(4).map(|weight| weight.scrapes).fold(0.0, f64::max);
-    follows_gap(all, at) || before.is_whole() && own.is_whole() && before.scrapes + own.scrapes <= usual
+/// Returns whether the windows beside the sample `at` have a gap between them, or together lack half of the samples of a window.
+fn lacks_samples_around(all: &[Weight], at: usize) -> bool {
+    let around = |distance: usize| all.iter().take(at + distance + 1).skip(at.saturating_sub(distance));
+    let windows = |distance| around(distance).filter(|one| one.resolution == all[at].resolution);
+    let length = |one: &Weight| seconds(one.span.mint, one.span.maxt);
+    let intervals = windows(3).filter(|one| one.scrapes > 1.0).map(|one| length(one) / (one.scrapes - 1.0));
+    let interval = intervals.fold(f64::INFINITY, f64::min);
+    let lacking: f64 = windows(1).map(|one| (length(one) - one.scrapes * interval).max(0.0)).sum();
+    follows_gap(all, at) || follows_gap(all, at + 1) || lacking >= seconds(0, all[at].resolution) / 2.0
 }
 
-/// Returns whether the range of step `k` begins in a gap, so that the growth within its first window is unknown. A chunk begins with a raw sample.
-fn begins_in_gap(task: &Task, k: usize, within: &[Weight]) -> bool {
-    let start = task.windows.end(k).saturating_sub(task.windows.range);
-    within.first().is_some_and(|first| first.is_whole() && first.span.mint > start.saturating_add(1))
-        && within.iter().take(2).any(|weight| weight.scrapes > 1.0)
+/// Returns whether a range with these samples begins in a gap, so that the growth within its first window is unknown. A chunk begins with a raw
+/// sample.
+fn begins_in_gap(all: &[Weight], within: &Range<usize>) -> bool {
+    let own = &all[within.clone()];
+    own.first().is_some_and(Weight::has_unknown_start)
+        && (within.start == 0 || follows_gap(all, within.start))
+        && own.iter().take(2).any(|weight| weight.scrapes > 1.0)
 }
 
 /// Returns whether an end of the range of step `k` is in or beside a gap. The times and values of the samples in these windows are unknown, and
@@ -126,11 +132,11 @@ fn begins_in_gap(task: &Task, k: usize, within: &[Weight]) -> bool {
 fn borders_on_gap(task: &Task, k: usize, all: &[Weight], within: Range<usize>) -> bool {
     let end = task.windows.end(k);
     let start = end.saturating_sub(task.windows.range);
-    let is_inside = |at: usize, t: i64| all[at].span.mint <= t && t < all[at].span.maxt;
+    let is_uncertain = |at: usize, t: i64| {
+        all.get(at).is_some_and(|own| own.resolution > 0 && own.span.mint <= t && lacks_samples_around(all, at))
+    };
     !within.is_empty()
-        && (begins_in_gap(task, k, &all[within.clone()])
-            || lacks_samples_before(all, within.end) && is_inside(within.end, end)
-            || within.len() > 1 && lacks_samples_before(all, within.start + 1) && is_inside(within.start, start))
+        && (begins_in_gap(all, &within) || is_uncertain(within.start, start) || is_uncertain(within.end, end))
 }
 
 /// Estimates the time of the first sample in the window `at` after a gap, from the scrape interval in the windows around it. In ms.
@@ -228,7 +234,7 @@ fn interpolated(
     let last = within.end - 1;
     // The total before a gap is outside of the range, and so is the growth across that gap.
     if from.is_some() && all[first].span.mint.saturating_sub(time(first - 1)) > all[first].resolution.max(1)
-        || begins_in_gap(task, k, &all[within.clone()])
+        || begins_in_gap(all, &within)
     {
         return None;
     }
