@@ -60,6 +60,15 @@ async fn push_incident(url: &str, end: i64) {
     push(url, &[series("", "up", "cut-off", backlog()), series("", "failed", "cut-off", failed)]).await;
 }
 
+/// Does that after a rule has recorded `failures` without it.
+async fn deliver_late(query: &Farview, url: &str, end: i64) {
+    for seconds in [0, 20] {
+        let has_passed = format!("timestamp(failures) > {}", end / 1_000 + seconds);
+        query.until(&has_passed, &[], "results without the agent", |answer| !answer.vector().is_empty()).await.unwrap();
+    }
+    push_incident(url, end).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_alert_in_another_ruler_gets_the_incident_of_a_late_backlog() {
     let dir = tempfile::tempdir().unwrap();
@@ -79,11 +88,7 @@ async fn an_alert_in_another_ruler_gets_the_incident_of_a_late_backlog() {
         ruler(dir, ("alerts", "ruler"), &alerts, of_query.0, &inbox).await,
     ];
     let query = query_service(dir, of_query, &[&receiver, &rulers[0], &rulers[1], &rulers[2]]).await;
-    for seconds in [0, 20] {
-        let has_passed = format!("timestamp(failures) > {}", end / 1_000 + seconds);
-        query.until(&has_passed, &[], "results without the agent", |answer| !answer.vector().is_empty()).await.unwrap();
-    }
-    push_incident(&url, end).await;
+    deliver_late(&query, &url, end).await;
     let alert = arrival(&inbox, "Failed", 0, |alert| alert.is_firing() && alert.labels["ruler"] == "alerts").await;
     assert!((5_000..10_000).contains(&(alert.starts_at - 180_000 - end)), "{alert:?}");
 }
@@ -104,11 +109,7 @@ async fn an_alert_gets_the_incident_of_a_late_backlog_from_a_ruler_that_is_no_en
     let alerts =
         ruler(dir, ("alerts", "ruler"), &group("{alert: Failed, expr: failures > 0}"), of_query.0, &inbox).await;
     let query = query_service(dir, of_query, &[&receiver, &alerts]).await;
-    for seconds in [0, 20] {
-        let has_passed = format!("timestamp(failures) > {}", end / 1_000 + seconds);
-        query.until(&has_passed, &[], "results without the agent", |answer| !answer.vector().is_empty()).await.unwrap();
-    }
-    push_incident(&url, end).await;
+    deliver_late(&query, &url, end).await;
     let alert = arrival(&inbox, "Failed", 0, Received::is_firing).await;
     assert!((5_000..10_000).contains(&(alert.starts_at - 180_000 - end)), "{alert:?}");
     let stored = query.query("max_over_time(failures[1h])", &[]).await.unwrap();

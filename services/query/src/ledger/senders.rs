@@ -244,7 +244,8 @@ impl Ledger {
             declaration,
             address: name.to_owned(),
             component: SenderInfo::COMPONENT.to_owned(),
-            labels: sender.labels.to_map(),
+            // Other rules can have read any result of a ruler.
+            labels: sender.labels.without(|label| label == METRIC_NAME).to_map(),
             since: one.arrived,
             ..Abandoned::default()
         });
@@ -597,6 +598,17 @@ mod tests {
             ledger.late_senders(&EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL }, at(100)).len()
         };
         assert_eq!(["continued", "own", "common"].map(count), [0, 1, 1]);
+    }
+
+    #[test]
+    fn the_results_of_a_ruler_that_was_declared_gone_are_late_for_other_rules() {
+        let ruler = |minute| SenderInfo { labels: Labels::from_pairs([(METRIC_NAME, "heartbeat")]), ..west(minute) };
+        let mut ledger = ledger(0);
+        announce(&mut ledger, 110, vec![ruler(100)]);
+        ledger.forget("west", at(111)).unwrap();
+        announce(&mut ledger, 120, vec![ruler(120)]);
+        let matchers = [Matcher::equal(METRIC_NAME, "all:errors")];
+        assert_eq!(ledger.late_backlogs(&EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL }).len(), 1);
     }
 
     #[test]
