@@ -45,7 +45,7 @@ pub(super) fn may_begin_block(time: i64) -> bool {
 }
 
 /// Reports whether retention can have removed the samples before `start` from a volume with these `times`. In ms.
-fn is_cut_by_retention(start: i64, times: TimeRange) -> bool {
+pub(super) fn is_cut_by_retention(start: i64, times: TimeRange) -> bool {
     let latest = times.maxt - if may_begin_block(start) { ALWAYS_KEPT } else { MAX_BACKLOG };
     (times.mint..=latest).contains(&start)
 }

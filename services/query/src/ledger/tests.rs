@@ -1214,10 +1214,13 @@ fn late_samples_on_a_new_volume_do_not_hide_the_loss_of_the_earlier_one() {
 fn retention_can_move_the_start_of_a_volume_to_the_first_scrape_of_a_block() {
     let thanos = |mint| [Member::up("a", Arc::new(info("receive", &["edge/ring-0"], mint, i64::MAX)))];
     // A block begins within an hour if Thanos has restarted then.
-    for start in [START / HOUR * HOUR - 3 * HOUR + 14_321, START / HOUR * HOUR - 9 * HOUR + 20 * MINUTE] {
+    let hour = START / HOUR * HOUR;
+    for (start, may_be_backlog) in [(hour - 3 * HOUR + 14_321, true), (hour - 9 * HOUR + 20 * MINUTE, false)] {
         let mut service = Service::new();
-        service.set("a", thanos(START - DAY + 1)).set("a", [down("a")]).wait(MINUTE);
+        service.set("a", thanos(START - DAY + 1)).wait(MINUTE).set("a", [down("a")]).wait(MINUTE);
         assert_eq!(service.set("a", thanos(start)).wait(MINUTE).named(), NOTHING);
+        let criteria = EndpointCriteria { range: TimeRange::new(START, START + MINUTE), ..EndpointCriteria::ALL };
+        assert_eq!(service.ledger.volumes_hint(&criteria, service.now).is_some(), may_be_backlog);
     }
 }
 

@@ -2,14 +2,16 @@
 //!
 //! For example, the query service starts at 12:10, and the first sample of `receive-0` is that of 12:05. The pod may be new, or may have lost a
 //! volume. Answers about the hours before 12:10 have an info, also after Farview has taken over the new volume.
+//!
+//! The same holds if the start of a volume has moved during a restart, and both retention and the backlog on a new volume can explain that.
 
-use super::empty_volumes::{MAX_BACKLOG, is_receiver_of_thanos, may_begin_block};
+use super::empty_volumes::{MAX_BACKLOG, is_cut_by_retention, is_receiver_of_thanos, may_begin_block};
 use super::record::Record;
 use super::unseen::MAX_BLOCK_AGE;
 use super::{Api, EndpointCriteria, Ledger};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
-use farview_storeapi::{AbandonedKind, EndpointInfo, Notice, Role, notice};
+use farview_storeapi::{Abandoned, AbandonedKind, EndpointInfo, Notice, Role, notice};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -26,6 +28,15 @@ fn starts<'a>(record: &'a Record, info: &'a EndpointInfo) -> Option<Vec<(&'a Lab
     (!volume.first_times.is_empty()).then(|| volume.label_sets.iter().zip(volume.first_times.iter().copied()).collect())
 }
 
+/// Reports whether samples that begin at `start` in ms count as those of an absent volume, although they may be a backlog.
+fn may_be_new_volume(absence: &Abandoned, labels: &Labels, start: i64) -> bool {
+    let has_moved =
+        |earlier: i64| earlier < start && is_cut_by_retention(start, TimeRange::new(earlier, absence.declaration));
+    start > absence.declaration - MAX_BACKLOG
+        && absence.volume_start.is_some_and(has_moved)
+        && absence.labels == labels.to_map()
+}
+
 impl Ledger {
     /// Returns a hint if a request asks for the times of a lost volume that may have no entry.
     pub(crate) fn volumes_hint(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Option<Notice> {
@@ -38,8 +49,16 @@ impl Ledger {
         if last.is_some_and(|last| criteria.range.mint <= last.declaration) {
             return Some(notice::many_volumes(limit));
         }
+        let absences = self.abandoned.iter().filter(|entry| {
+            entry.is_lost_volume() && criteria.range.overlaps(TimeRange::new(entry.since, entry.declaration))
+        });
+        let absences = Vec::from_iter(absences);
+        let is_ambiguous = |&(labels, start): &(&Labels, i64)| {
+            criteria.may_match(labels) && absences.iter().any(|entry| may_be_new_volume(entry, labels, start))
+        };
         let is_unwatched = |(record, info): &&(Record, Arc<EndpointInfo>)| {
-            starts(record, info).is_some_and(|starts| self.may_follow_loss(&starts, criteria))
+            starts(record, info)
+                .is_some_and(|starts| self.may_follow_loss(&starts, criteria) || starts.iter().any(is_ambiguous))
                 && self.is_expected(record, now)
         };
         let receivers = self.present.values().filter(is_unwatched).map(|(record, _)| record.address.as_str());
