@@ -53,6 +53,11 @@ async fn cut_off_node(dir: &Path) -> (Farview, String, i64) {
     (receiver, url, end)
 }
 
+/// Returns a rule file with that offset.
+fn group(rules: &str) -> String {
+    format!("groups: [{{name: a, query_offset: 3m, rules: [{rules}]}}]")
+}
+
 /// Pushes the backlog of that node. Its first scrape has an incident.
 async fn push_incident(url: &str, end: i64) {
     let backlog = || ones(end + 5_000, end + AFTER_CUT);
@@ -76,7 +81,6 @@ async fn an_alert_in_another_ruler_gets_the_incident_of_a_late_backlog() {
     let inbox = Inbox::start(None).await.unwrap();
     let (receiver, url, end) = cut_off_node(dir).await;
     let of_query = addresses();
-    let group = |rules: &str| format!("groups: [{{name: a, query_offset: 3m, rules: [{rules}]}}]");
     let records = group("{record: 'instance:failed', expr: 'max by (cluster, instance) (failed or 0 * up)'}");
     // Its own alert with that name does not stand for that of the next ruler.
     let sums =
@@ -100,7 +104,6 @@ async fn an_alert_gets_the_incident_of_a_late_backlog_from_a_ruler_that_is_no_en
     let inbox = Inbox::start(None).await.unwrap();
     let (receiver, url, end) = cut_off_node(dir).await;
     let of_query = addresses();
-    let group = |rules: &str| format!("groups: [{{name: a, query_offset: 3m, rules: [{rules}]}}]");
     let records = group(
         "{record: 'instance:failed', expr: 'max by (cluster, instance) (failed or 0 * up)'},
          {record: failures, expr: 'sum by (cluster) (instance:failed)'}",

@@ -72,7 +72,8 @@ impl Ledger {
     ) -> Option<bool> {
         let (start, last) = volume_of(endpoint, labels)?;
         let distance = start.abs_diff(times.mint);
-        let entries = self.abandoned.iter().filter(|one| one.labels == labels.to_map());
+        let labels = labels.to_map();
+        let entries = self.abandoned.iter().filter(|one| one.labels == labels);
         let others = entries.filter_map(|one| Some((one.volume_start?, one.declaration)));
         let others = Vec::from_iter(others.filter(|(other, _)| *other != times.mint));
         // Another volume has taken its place. Late samples can move the start of that one.

@@ -324,13 +324,12 @@ impl Ledger {
             return false;
         };
         let rule = results.get("alertname").unwrap_or(results.metric_name());
+        let pairs = results.to_map();
         let mut endpoints = self.records().flat_map(|record| &record.rules);
         let mut senders = self.senders.iter().filter(|(other, _)| other.starts_with(of_labels));
         endpoints
             .any(|rules| Some(rules.started) > sender.last_scrape && (rules.names.contains(rule) || rule == "ALERTS"))
-            || senders.any(|(_, other)| {
-                other.last_scrape > sender.last_scrape && other.other_labels.contains(&results.to_map())
-            })
+            || senders.any(|(_, other)| other.last_scrape > sender.last_scrape && other.other_labels.contains(&pairs))
     }
 
     /// Describes the senders with `outstanding` samples. That function also gets the time at which a sender was declared gone.

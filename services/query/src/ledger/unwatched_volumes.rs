@@ -40,12 +40,12 @@ fn may_be_new_volume(absence: &Abandoned, labels: &Labels, start: i64) -> bool {
 impl Ledger {
     /// Returns a hint if a request asks for the times of a lost volume that may have no entry.
     pub(crate) fn volumes_hint(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Option<Notice> {
-        let limit = AbandonedKind::LostVolume.limit();
-        // The newest entries are first.
-        let last = self.abandoned.iter().filter(|entry| entry.kind() == AbandonedKind::LostVolume).nth(limit - 1);
         if criteria.api != Api::Store {
             return None;
         }
+        let limit = AbandonedKind::LostVolume.limit();
+        // The newest entries are first.
+        let last = self.abandoned.iter().filter(|entry| entry.kind() == AbandonedKind::LostVolume).nth(limit - 1);
         if last.is_some_and(|last| criteria.range.mint <= last.declaration) {
             return Some(notice::many_volumes(limit));
         }
