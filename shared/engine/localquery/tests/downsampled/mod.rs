@@ -173,6 +173,38 @@ proptest! {
     }
 
     #[test]
+    fn short_runs_of_a_counter_differ_by_their_own_growth_or_have_an_info(
+        runs in prop::collection::vec((1..6i64, MINUTE..4 * HOUR), 14),
+        interval in select(vec![15_000, MINUTE, 2 * MINUTE, 7 * MINUTE]),
+        blocks in prop::collection::vec((HOUR..END, select(vec![0, 5 * MINUTE, 5 * MINUTE, HOUR])), 1..3),
+        ranges in prop::collection::vec((0..END, select(vec![2, 3, 6, 12])), 40),
+    ) {
+        // Each scrape adds 1, also the first one after a pause.
+        let mut points = Vec::new();
+        let mut next = 0;
+        for (scrapes, pause) in runs {
+            for _ in 0..scrapes {
+                points.push((next, 1_000.0 + points.len() as f64));
+                next += interval;
+            }
+            next += pause;
+        }
+        let raw = Stored::default().with("a", 0, &points);
+        let coarse = Stored::default().with_blocks("a", &blocks, &points);
+        let width = coarsest(&blocks).max(5 * MINUTE);
+        for (t, windows) in ranges {
+            let query = format!("increase(x[{}ms])", windows * width);
+            let answer = coarse.ask(&query, t);
+            let expected = raw.value(&query, t).unwrap_or(0.0);
+            let is_at_border = |(time, _): &&(i64, f64)| [t - windows * width, t].iter().any(|end| end / width == time / width);
+            let at_borders = points.iter().filter(is_at_border).count() as f64;
+            // Raw samples are extrapolated by up to 1.1 scrapes at each end.
+            let is_right = (answer.value.unwrap_or(0.0) - expected).abs() <= at_borders + 2.2;
+            prop_assert!(is_right || answer.infos.concat().contains("beside a gap"), "{query} at {t}: {:?} instead of {expected}", answer.value);
+        }
+    }
+
+    #[test]
     fn steady_growth_has_no_dips(blocks in blocks(), has_histograms: bool, t in 5 * HOUR..28 * HOUR) {
         let points = steady(MINUTE, 7_000);
         let raw = Stored::new(has_histograms).with("a", 0, &points);
@@ -300,6 +332,17 @@ fn a_short_series_is_not_extrapolated_by_a_window() {
     let points = &steady(MINUTE, 7_000)[175..185];
     let [raw, coarse] = [0, HOUR].map(|resolution| Stored::default().with("a", resolution, points));
     compare(&raw, &coarse, "increase(x[3h])", 4 * HOUR, 0.0).unwrap();
+}
+
+#[test]
+fn a_counter_with_two_scrapes_is_extrapolated_like_its_raw_samples() {
+    let own = [(114_501_000, 1_000.0), (114_621_000, 1_120.0)];
+    let earlier = [(100_101_000, 5.0), (100_221_000, 125.0)];
+    let later = [(130_101_000, 1_500.0)];
+    for points in [[&earlier, &own[..]].concat(), [&own, &later[..]].concat(), [&earlier, &own[..], &later].concat()] {
+        let [raw, coarse] = [0, 5 * MINUTE].map(|resolution| Stored::default().with("a", resolution, &points));
+        compare(&raw, &coarse, "increase(x[2h])", 120_692_000, 0.0).unwrap();
+    }
 }
 
 #[test]

@@ -118,13 +118,14 @@ fn lacks_samples_around(all: &[Weight], at: usize) -> bool {
     follows_gap(all, at) || follows_gap(all, at + 1) || lacking >= seconds(0, all[at].resolution) / 2.0
 }
 
-/// Returns whether a range with these samples begins in a gap, so that the growth within its first window is unknown. A chunk begins with a raw
-/// sample.
+/// Returns whether a range with these samples begins in a gap, so that the growth within its first window is unknown, or most of the time in which it has
+/// grown. A chunk begins with a raw sample.
 fn begins_in_gap(all: &[Weight], within: &Range<usize>) -> bool {
     let own = &all[within.clone()];
+    let is_brief = matches!(own, [first, .., last] if last.span.maxt - first.span.maxt < first.resolution);
     own.first().is_some_and(Weight::has_unknown_start)
         && (within.start == 0 || follows_gap(all, within.start))
-        && own.iter().take(2).any(|weight| weight.scrapes > 1.0)
+        && (is_brief || own.iter().any(|weight| weight.scrapes > 1.0))
 }
 
 /// Returns whether an end of the range of step `k` is in or beside a gap. The times and values of the samples in these windows are unknown, and
@@ -132,8 +133,11 @@ fn begins_in_gap(all: &[Weight], within: &Range<usize>) -> bool {
 fn borders_on_gap(task: &Task, k: usize, all: &[Weight], within: Range<usize>) -> bool {
     let end = task.windows.end(k);
     let start = end.saturating_sub(task.windows.range);
+    // The samples after the range are not read.
+    let precedes_gap = |at: usize| at + 1 == all.len() && end.saturating_sub(all[at].span.maxt) > all[at].resolution;
     let is_uncertain = |at: usize, t: i64| {
-        all.get(at).is_some_and(|own| own.resolution > 0 && own.span.mint <= t && lacks_samples_around(all, at))
+        let is_cut = all.get(at).is_some_and(|own| own.resolution > 0 && own.span.mint <= t);
+        is_cut && (lacks_samples_around(all, at) || precedes_gap(at) && all[at].interval().is_some())
     };
     !within.is_empty()
         && (begins_in_gap(all, &within) || is_uncertain(within.start, start) || is_uncertain(within.end, end))
@@ -298,12 +302,12 @@ fn regression(weights: &[Weight], values: &[f64], origin: i64) -> Option<(f64, f
 }
 
 /// Returns the seconds between the scrapes of two totals. A total at the end of a window was scraped up to one interval earlier. This
-/// matters if the other total has the time of its scrape.
-fn between_scrapes(first: &Weight, last: &Weight) -> f64 {
+/// matters if the other total has the time of its scrape. `intervals` are those of the two windows, if they are known.
+fn between_scrapes(first: &Weight, last: &Weight, intervals: [Option<f64>; 2]) -> f64 {
     let sampled = seconds(first.span.maxt, last.span.maxt);
-    let (interval, least) = match (first.interval(), last.interval()) {
-        (Some(interval), None) => (interval, sampled),
-        (None, Some(interval)) => (interval, sampled - interval),
+    let (interval, least) = match intervals {
+        [Some(interval), _] if last.interval().is_none() => (interval, sampled),
+        [_, Some(interval)] if first.interval().is_none() => (interval, sampled - interval),
         _ => return sampled,
     };
     let regular = (last.total - first.total) * interval;
@@ -326,14 +330,22 @@ fn factor(
     let sampled = seconds(first.span.maxt, last.span.maxt);
     let interval = sampled / (last.total - first.total).max(1.0);
     let beyond = |distance: f64| if distance < interval * 1.1 { distance } else { interval / 2.0 };
-    let to_start = seconds(first.span.mint, first.span.maxt) + beyond(seconds(start, first.span.mint));
+    let before = seconds(start, first.span.mint);
+    let starts_in_gap = first.has_unknown_start() && before > 0.0;
+    // A single scrape after a long gap is the start of the series, and has no growth in its window.
+    let is_first_scrape =
+        starts_in_gap && first.scrapes <= 1.0 && before >= interval * 1.1 && task.function.is_counter();
+    let to_start = beyond(before) + if is_first_scrape { 0.0 } else { seconds(first.span.mint, first.span.maxt) };
     let next = windows.get(windows.partition_point(|window| window.t <= end));
-    let to_end = seconds(last.span.maxt, end);
-    let to_end = if next.is_some_and(|next| next.span.mint <= end) { to_end } else { beyond(to_end) };
+    let after = seconds(last.span.maxt, end);
+    let ends_in_gap = after > 0.0 && next.is_none_or(|next| next.span.mint > end);
+    let to_end = if ends_in_gap { beyond(after) } else { after };
+    // A window beside a gap lacks scrapes, so it does not show the scrape interval.
+    let intervals = [first.interval().filter(|_| !starts_in_gap), last.interval().filter(|_| !ends_in_gap)];
     let covered = Covered { sampled, to_start, to_end };
     let factor = match task.function {
         RangeFn::Delta => (to_start + sampled + to_end) / (last.middle(end) - first.middle(end)),
-        _ => covered.not_below_zero(change, first_value).factor() * sampled / between_scrapes(first, last),
+        _ => covered.not_below_zero(change, first_value).factor() * sampled / between_scrapes(first, last, intervals),
     };
     let factor = if task.function == RangeFn::Rate { factor / seconds(start, end) } else { factor };
     factor.is_finite().then_some(factor)
