@@ -96,7 +96,7 @@ impl<'a> Query<'a> {
             corrections: None,
             unstored: &[],
             corrected_for: None,
-            is_uncorrected: false,
+            is_uncorrected: matches!(kind, "probe" | "restore"),
         }
     }
 
@@ -322,8 +322,7 @@ impl Client {
     async fn with_corrections_of_others(&self, mut answer: Answer, query: Query<'_>) -> Result<Answer, Failure> {
         let mut wrong = answer.late_backlog.iter().chain(&answer.early_results);
         let is_recent = wrong.any(|times| crate::clock::now() - times.maxt < MAX_CORRECTED_AGE);
-        let is_uncorrected = query.is_uncorrected || ["probe", "restore"].contains(&query.kind);
-        if !is_recent || is_uncorrected || self.http.is_empty() && self.local.is_none() {
+        if !is_recent || query.is_uncorrected || self.http.is_empty() && self.local.is_none() {
             return Ok(answer);
         }
         let query = Query { corrected_for: Some(self.rules_id.load(Ordering::Relaxed)), ..query };

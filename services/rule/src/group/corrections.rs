@@ -14,7 +14,7 @@ use super::inputs;
 use super::rebuild::through_producers;
 use super::rule::{MAX_BACKLOG_AGE, RuleRun};
 use super::scope::Scope;
-use super::unanswered::NOTICED_WITHIN;
+use super::unanswered::{NOTICED_WITHIN, Rules};
 use crate::book::{Book, may_write, selector_text};
 use crate::client::missing_input::{MissingInput, RESULTS};
 use crate::client::{Answer, Failure, Query};
@@ -68,14 +68,15 @@ pub(super) fn unchecked_times(scope: &Scope, number: usize, last: i64) -> Vec<i6
     // The previous process has taken its corrections with it.
     let early = backlogs.early_times(&mut corrections.early_seen);
     let recent = TimeRange::new(now() - MAX_BACKLOG_AGE - entry.needed_past, i64::MAX);
-    let own = |times: TimeRange| {
-        let own = TimeRange::new(times.mint + group.query_offset, times.maxt + group.query_offset.min(NOTICED_WITHIN));
+    let own = |times: TimeRange, shift_of_end: i64| {
+        let own = TimeRange::new(times.mint + group.query_offset, times.maxt + shift_of_end);
         own.overlaps(recent).then(|| own.intersect(recent))
     };
-    for times in early.into_iter().filter(|_| group.query_offset < NOTICED_WITHIN).chain(late).filter_map(own) {
-        corrections.add_unchecked(times);
-    }
-    late.and_then(own).into_iter().for_each(|times| corrections.add_unwritten(times));
+    let can_be_early = || group.query_offset < NOTICED_WITHIN || Rules::behind(scope, number).reads_other_ruler;
+    let early = early.into_iter().filter(|_| can_be_early()).filter_map(|times| own(times, group.query_offset));
+    let late = late.and_then(|times| own(times, group.query_offset.min(NOTICED_WITHIN)));
+    early.chain(late).for_each(|times| corrections.add_unchecked(times));
+    late.into_iter().for_each(|times| corrections.add_unwritten(times));
     corrections.unchecked.take_if(|times| times.maxt < now() - longest_wait);
     let wanted = corrections.unchecked.map(|times| times.intersect(TimeRange::new(i64::MIN, last)));
     wanted.into_iter().flat_map(|times| group.schedule.times(times.mint, times.maxt)).collect()

@@ -38,12 +38,23 @@ fn has_senders(scope: &Scope) -> bool {
 }
 
 /// Returns whether a group waits for missing data, but evaluates the first times of a silence before that is known.
-pub(super) fn notices_late(scope: &Scope) -> bool {
+fn notices_late(scope: &Scope) -> bool {
     let group = scope.group();
     group.strategy != Strategy::Warn && group.query_offset < NOTICED_WITHIN
 }
 
 impl RuleRun {
+    /// Returns for how long the rule goes on without a source before that is known to be missing, in ms. An offset does not help if
+    /// another ruler stops, which can have the same one.
+    pub(super) fn unnoticed_for(&self, scope: &Scope, missing: &Pattern) -> i64 {
+        match &*missing.source {
+            _ if scope.group().strategy == Strategy::Warn => 0,
+            RESULTS if Rules::behind(scope, self.number).reads_other_ruler => NOTICED_WITHIN,
+            source if source.starts_with(SenderInfo::COMPONENT) => (NOTICED_WITHIN - scope.group().query_offset).max(0),
+            _ => 0,
+        }
+    }
+
     /// Returns whether its results can change before the silence of a sender is known.
     fn may_be_early(&self, scope: &Scope) -> bool {
         notices_late(scope) && Rules::behind(scope, self.number).has_range()
@@ -124,7 +135,7 @@ impl RuleRun {
         };
         let ended = Vec::from_iter(self.silent_since.extract_if(.., is_over));
         let Some(first) = ended.iter().map(|(_, first)| *first).min() else { return };
-        if notices_late(scope) {
+        if notices_late(scope) || ended.iter().any(|(pattern, _)| self.unnoticed_for(scope, pattern) > 0) {
             self.replay_since(scope, first - NOTICED_WITHIN, ended.into_iter().map(|(pattern, _)| pattern).collect());
         }
     }

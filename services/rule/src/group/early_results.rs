@@ -1,7 +1,8 @@
 //! Corrects the results that a recording rule has stored before the silence of a sender was known.
 //!
 //! Without a `query_offset`, a rate falls as soon as a scrape is overdue, and a gauge keeps its last value. The gap of the rule begins only when answers mention the silence.
-//! So when the sender has delivered, the ruler [corrects](super::corrections) the times just before that gap.
+//! So when the sender has delivered, the ruler [corrects](super::corrections) the times just before that gap. Another ruler that stops counts as
+//! such a sender.
 //!
 //! For example, the last scrape of `west` is that of 12:00:00. The result of 12:00:20 is 0.75, and the gap begins at 12:00:30. When `west` has
 //! returned, rules read 1 for 12:00:20. Other queries get the stored value, with an info.
@@ -9,29 +10,25 @@
 //! The invariant: a result that a noticed silence has made wrong is announced. From that, each process corrects it for its readers.
 
 use super::corrections::correct_results;
-use super::early_ends::notices_late;
 use super::inputs;
 use super::rule::RuleRun;
 use super::scope::Scope;
-use super::unanswered::NOTICED_WITHIN;
 use super::written_corrections::{write_changes, write_early_results};
 use crate::clock::now;
 use farview_model::TimeRange;
 use farview_rules::Pattern;
-use farview_storeapi::{Abandoned, SenderInfo, notice};
+use farview_storeapi::{Abandoned, notice};
 use tokio::time::timeout;
 
 impl RuleRun {
     /// Corrects the results before the time `first`, from which on the `returned` sources were missing.
     pub(super) async fn correct_early_results(&self, scope: &Scope, first: i64, returned: Vec<Pattern>) {
         let group = scope.group();
-        let is_sender = |pattern: &Pattern| pattern.source.starts_with(SenderInfo::COMPONENT);
-        let senders = Vec::from_iter(returned.into_iter().filter(is_sender));
-        if senders.is_empty() || self.state.rule().alerting.is_some() || !notices_late(scope) {
-            return;
-        }
+        let senders = Vec::from_iter(returned.into_iter().filter(|source| self.unnoticed_for(scope, source) > 0));
+        let unnoticed_for = senders.iter().map(|sender| self.unnoticed_for(scope, sender)).max();
+        let Some(unnoticed_for) = unnoticed_for.filter(|_| self.state.rule().alerting.is_none()) else { return };
         let last = group.schedule.previous(first);
-        let times = TimeRange::new(last - NOTICED_WITHIN + group.query_offset, last);
+        let times = TimeRange::new(last - unnoticed_for, last);
         {
             let corrections = &mut self.status.lock().corrections;
             corrections.add_unchecked(times);

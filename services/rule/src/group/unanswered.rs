@@ -129,7 +129,7 @@ pub(super) async fn keep(
 pub(super) struct Rules<'a> {
     all: Vec<&'a RuleEntry>,
     /// Whether they read recorded series of another ruler, which may be derived from any series in any way.
-    reads_other_ruler: bool,
+    pub(super) reads_other_ruler: bool,
 }
 
 impl<'a> Rules<'a> {

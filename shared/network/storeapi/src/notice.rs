@@ -32,7 +32,7 @@ const UNTOLD_SHARDS: &str =
     "Thanos does not announce its shards, so this answer lacks blocks if one of them has no store";
 const ID_PATTERN: &str = "This answer lacks the other blocks unless another store has them";
 const SHARED_JOURNAL: &str = "so that each group serves only its own series";
-const EARLY_RESULTS: &str = "rules without a query_offset were evaluated just before a sender was known to owe samples";
+const EARLY_RESULTS: &str = "rules were evaluated just before a sender or another ruler was known to owe samples";
 const LATE_BACKLOG: &str = "may lack these samples, although they are stored";
 /// The info in the answer to the probe of a ruler, if there are senders that can fall silent.
 pub const STEADY_SENDERS: &str = "some scrapes are pushed, so the newest ones may not have arrived";

@@ -72,7 +72,8 @@ impl History {
         let mut last = range.mint;
         while last + interval <= range.maxt {
             let count = ((range.maxt - last) / interval).min(MAX_STEPS);
-            let query = Query { kind: "restore", ..Query::steps(&changes, last + interval, count as usize, interval) };
+            let query = Query::steps(&changes, last + interval, count as usize, interval);
+            let query = Query { kind: "restore", is_uncorrected: true, ..query };
             samples.extend(self.client.query_steps(query).await?.into_iter().flat_map(|step| step.samples));
             last = query.end;
         }
