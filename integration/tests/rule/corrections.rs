@@ -191,6 +191,75 @@ async fn an_alert_gets_the_incident_that_a_ruler_with_remote_write_records_after
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn what_rules_have_read_before_the_stop_of_another_ruler_was_known_is_corrected() {
+    let run = async |offset: i64| {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let inbox = Inbox::start(None).await.unwrap();
+        let (receiver, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+        let of_query = addresses();
+        let file = |rules: &str| format!("groups: [{{name: a, query_offset: {offset}ms, rules: [{rules}]}}]");
+        let records = file("{record: clock, expr: 'vector(time())'}");
+        let mut recorder = remote_ruler(dir, &records, &url, of_query.0, &inbox).await;
+        let rules = file(
+            "{record: age, expr: 'time() - clock'}, {alert: Old, expr: 'max_over_time(age[1h]) > 8'},
+             {alert: Short, expr: 'clock >= on () began < on () began + 5'}",
+        );
+        let reader = ruler(dir, ("reader", "ruler"), &rules, of_query.0, &inbox).await;
+        let query = query_service(dir, of_query, &[&receiver, &reader]).await;
+        let is_running = |answer: &Answer| answer.is_complete() && answer.vector().len() == 1;
+        query.until("age and on () farview_rule_heartbeat", &[], "results", is_running).await.unwrap();
+        recorder.kill().await.unwrap();
+        let began = now() - offset + 1_000;
+        push(&url, &[series("", "began", "a", [(began - 1_000, began as f64 / 1_000.0)].into_iter())]).await;
+        let lacks_data = async || shown_rule(&reader, "age").await["health"] != "ok";
+        farview_testkit::until("the recording rule lacks data", lacks_data).await;
+        recorder.restart().unwrap();
+        arrival(&inbox, "Short", 0, Received::is_firing).await;
+        let has_info = |answer: &Answer| answer.infos().concat().contains("known to owe samples");
+        let stored = query.until("max_over_time(age[1h]) > 8", &[], "the info", has_info).await.unwrap();
+        assert_eq!(stored.vector().len(), 1);
+        let is_corrected = async || shown_rule(&reader, "Old").await["state"] == "inactive";
+        farview_testkit::until("the false alert has ended", is_corrected).await;
+    };
+    tokio::join!(run(0), run(60_000));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_ruler_with_the_same_labels_ends_the_warning_about_a_stopped_one() {
+    const RULES: &str = "groups: [{name: a, rules: [{record: one, expr: 'vector(1)'}]}]";
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let (receiver, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    let of_query = addresses();
+    let mut stopped = remote_ruler(dir, RULES, &url, of_query.0, &inbox).await;
+    let mut other = ruler(dir, ("other", "ruler"), RULES, of_query.0, &inbox).await;
+    let mut query = query_service(dir, of_query, &[&receiver, &other]).await;
+    query.until("farview_rule_heartbeat", &[], "a heartbeat", |answer| !answer.vector().is_empty()).await.unwrap();
+    for one in [&mut stopped, &mut other] {
+        one.kill().await.unwrap();
+    }
+    other.restart().unwrap();
+    other.ready().await.unwrap();
+    let is_reported = |answer: &Answer| {
+        answer.infos().concat().contains("has not written since")
+            || answer.warnings().concat().contains("has not written since")
+    };
+    query.until("one", &[], "a notice", is_reported).await.unwrap();
+
+    // Its successor has a further rule, and is an endpoint.
+    let more = RULES.replace("[{record", "[{record: two, expr: 'vector(2)'}, {record");
+    let successor = remote_ruler(dir, &more, &url, of_query.0, &inbox).await;
+    query.kill().await.unwrap();
+    let query = query_service(dir, of_query, &[&receiver, &other, &successor]).await;
+    let is_continued = |answer: &Answer| !answer.vector().is_empty() && !is_reported(answer);
+    query.until("one and on () two", &[], "no notice", is_continued).await.unwrap();
+    let running = query.query("farview_rule_heartbeat", &[]).await.unwrap();
+    assert_eq!(running.vector().len(), 1, "only the stopped ruler has a heartbeat");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn early_results_of_a_ruler_that_is_no_endpoint_get_an_info_and_are_corrected_for_others() {
     const RULES: &str = "groups: [{name: a, rules: [
         {record: seen, expr: 'count by (cluster) (present_over_time(up[8s])) or 0 * count by (cluster) (up)'},
@@ -214,7 +283,7 @@ async fn early_results_of_a_ruler_that_is_no_endpoint_get_an_info_and_are_correc
     let backlog = ones(end + 5_000, end + 9 * 60_000).map(|(time, _)| (time, f64::from(time > end + 5_000)));
     push(&url, &[series("a", "up", "a", backlog)]).await;
     arrival(&inbox, "Short", 0, Received::is_firing).await;
-    let has_info = |answer: &Answer| answer.infos().concat().contains("without a query_offset");
+    let has_info = |answer: &Answer| answer.infos().concat().contains("known to owe samples");
     let stored = query.until("min_over_time(seen[1h]) == 0", &[], "the info", has_info).await.unwrap();
     assert_eq!(stored.vector().len(), 1);
     let is_corrected = async || shown_rule(&reader, "Low").await["state"] == "inactive";
@@ -255,7 +324,7 @@ async fn results_from_just_before_an_outage_was_known_are_corrected_and_keep_an_
     assert!(inbox.named("Steady").is_empty());
     push(&url, &[series("a", "up", "a", ones(end + 5_000, end + 9 * 60_000))]).await;
     arrival(&inbox, "Steady", 0, Received::is_firing).await;
-    let has_info = |answer: &Answer| answer.infos().concat().contains("without a query_offset");
+    let has_info = |answer: &Answer| answer.infos().concat().contains("known to owe samples");
     query.until(lowest, &[], "the info", has_info).await.unwrap();
     let has_start = async || start_of_pending(&ruler).await.as_str().is_some_and(|start| Some(start) <= began.as_str());
     farview_testkit::until("the pending alert has not lost its time", has_start).await;

@@ -116,6 +116,21 @@ impl Sender {
         self.other_labels.extend(others.into_iter().map(Labels::to_map));
     }
 
+    /// Removes the results of a ruler that another one with the same labels has written later. The part of its name after the dot changes with
+    /// its rules. A ruler that is an endpoint shows its start by the end of its heartbeat.
+    fn remove_continued_results(&mut self, name: &str, announced: &BTreeMap<&str, Vec<&SenderInfo>>) {
+        let Some((of_labels, _)) = name.split_once('.').filter(|_| self.labels.get(METRIC_NAME).is_some()) else {
+            return;
+        };
+        let is_later =
+            |infos: &&Vec<&SenderInfo>| infos.iter().any(|info| info.last_scrape.max(info.last_end) > self.last_scrape);
+        let others = announced.iter().filter(|(other, _)| **other != name && other.starts_with(of_labels));
+        let continued = others.map(|(_, infos)| infos).filter(is_later).flatten().flat_map(|info| &info.other_labels);
+        for results in continued {
+            self.other_labels.remove(&results.to_map());
+        }
+    }
+
     /// Returns the time up to which it has delivered.
     fn progress(&self) -> Option<i64> {
         self.backlog_after.or(self.last_scrape)
@@ -219,6 +234,7 @@ impl Ledger {
         self.senders.retain(|name, sender| {
             let before = sender.progress();
             sender.update(announced.get(name.as_str()).map_or(&[], Vec::as_slice), now);
+            sender.remove_continued_results(name, &announced);
             for one in self.abandoned.iter_mut().filter(|one| one.address == *name) {
                 // Receivers can differ by a scrape in what they take for its progress.
                 let has_delivered = sender.progress() > Some(one.since.saturating_add(sender.interval));
@@ -318,20 +334,6 @@ impl Ledger {
         all
     }
 
-    /// Reports whether a sender is a ruler, and another one has gone on with these results. The name of a ruler changes with its rules.
-    fn has_later_writer(&self, name: &str, sender: &Sender, results: &Labels) -> bool {
-        let Some((of_labels, _)) = name.split_once('.').filter(|_| sender.labels.get(METRIC_NAME).is_some()) else {
-            return false;
-        };
-        let rule = results.get("alertname").unwrap_or(results.metric_name());
-        let pairs = results.to_map();
-        let mut endpoints = self.records().flat_map(|record| &record.rules);
-        let mut senders = self.senders.iter().filter(|(other, _)| other.starts_with(of_labels));
-        endpoints
-            .any(|rules| Some(rules.started) > sender.last_scrape && (rules.names.contains(rule) || rule == "ALERTS"))
-            || senders.any(|(_, other)| other.last_scrape > sender.last_scrape && other.other_labels.contains(&pairs))
-    }
-
     /// Describes the senders with `outstanding` samples. That function also gets the time at which a sender was declared gone.
     fn senders_with(
         &self,
@@ -369,8 +371,7 @@ impl Ledger {
                     && labels.get("alertname").is_some_and(|name| !criteria.names_alert(name))
             };
             let wanted = sets.filter(|labels| criteria.may_match(labels) && !is_unnamed_alert(labels));
-            let missing = wanted.filter(|labels| !self.has_later_writer(&own.address, sender, labels));
-            all.extend(missing.map(|labels| Missing { labels, ..own.clone() }));
+            all.extend(wanted.map(|labels| Missing { labels, ..own.clone() }));
         }
         all
     }
@@ -586,17 +587,30 @@ mod tests {
             ..west(minute)
         };
         let mut ledger = ledger(0);
-        let stopped = ruler("ruler@a.1", 90, &["continued", "own", "common"]);
-        announce(
-            &mut ledger,
-            100,
-            vec![stopped, ruler("ruler@a.2", 100, &["continued"]), ruler("ruler@b.1", 100, &["common"])],
-        );
-        let count = |name| {
+        let endpoint = |name: &str, started: i64, metrics: &[&str]| SenderInfo {
+            last_scrape: None,
+            last_end: Some(started * MINUTE),
+            is_steady: false,
+            ..ruler(name, started, metrics)
+        };
+        let metrics = ["continued", "of_endpoint", "own", "common"];
+        let all = vec![
+            ruler("ruler@a.1", 90, &metrics),
+            ruler("ruler@a.2", 100, &["continued"]),
+            endpoint("ruler@a.3", 95, &["of_endpoint"]),
+            endpoint("ruler@a.4", 80, &["own"]),
+            ruler("ruler@b.1", 100, &["common"]),
+            endpoint("ruler@b.2", 95, &["common"]),
+        ];
+        announce(&mut ledger, 100, all);
+        let count = |ledger: &Ledger, name| {
             let matchers = [Matcher::equal(METRIC_NAME, name)];
             ledger.late_senders(&EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL }, at(100)).len()
         };
-        assert_eq!(["continued", "own", "common"].map(count), [0, 1, 1]);
+        assert_eq!(metrics.map(|name| count(&ledger, name)), [0, 0, 1, 1]);
+        // The series of all of them have left the receivers.
+        announce(&mut ledger, 100, Vec::new());
+        assert_eq!(metrics.map(|name| count(&ledger, name)), [0, 0, 1, 1]);
     }
 
     #[test]
