@@ -7,7 +7,7 @@
 //! `senders` does the same for those who push samples to receivers, and `rulers` for the results of rules. `takeover` follows data from Thanos to
 //! Farview and back, and `unseen` finds the receivers and rulers that only the bucket tells of. `partitions` and `hash_shards` do that for stores.
 //! `empty_volumes` keeps the samples missing that a receiver of Thanos has lost, and `stored_volumes` does that beyond a restart.
-//! `unwatched_volumes` tells where neither of them can know of a loss.
+//! `unwatched_volumes` tells where neither of them can know of a loss. `out_of_order` finds the samples that such a receiver does not announce.
 //! `late_backlogs` names the results of rules that were stored before a sender had delivered, and `returns` does that for data that were declared gone.
 //!
 //! The ledger does no I/O and reads no clock, so that simulations can use it.
@@ -24,6 +24,7 @@ mod exchange;
 mod hash_shards;
 mod late_backlogs;
 mod missing;
+mod out_of_order;
 mod partitions;
 mod pseudonym;
 mod record;
@@ -42,6 +43,7 @@ mod unwatched_volumes;
 pub use criteria::{Api, EndpointCriteria};
 pub use exchange::{Expectations, Refusal};
 pub use missing::Missing;
+pub(crate) use out_of_order::hidden_times;
 
 use exchange::Declaration;
 use farview_model::{Labels, TimeRange};

@@ -31,6 +31,38 @@ async fn replica_with_targets(name: &str, instances: &[&str]) -> RunningStore {
     running
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_receiver_returns_its_samples_from_before_its_announced_start() {
+    const START: i64 = 10_000_000;
+    let named = |job| series(&[("__name__", "up"), ("job", job), ("tenant_id", "a")], 1.0);
+    let mut newer = named("newer");
+    newer.chunks = vec![AggrChunk {
+        mint: START,
+        maxt: START,
+        data: ChunkData::Raw(Chunk::encode_xor(&[START], &[1.0])),
+        source: None,
+    }];
+    let frames = answers(vec![Frame::Series(vec![named("late"), newer])]);
+    let nothing = answers(Vec::new());
+    let mut announced = EndpointInfo { component: "receive".to_owned(), ..info(&[("tenant_id", "a")]) };
+    announced.store.as_mut().unwrap().range.mint = START;
+    // Thanos skips a tenant for a request that ends before its start.
+    let script =
+        move |request: &SelectRequest| if request.range.maxt < START { nothing(request) } else { frames(request) };
+    let receiver = store(announced, Arc::new(script)).await;
+    let query = query(&[&receiver], &[]).await;
+    assert_eq!(query.instant("up", "").await.values("job"), [("late".to_owned(), "1".to_owned())]);
+    let listed = query.get("/api/v1/series?match[]=up&start=1000&end=1100").await;
+    assert!(listed.text.contains("late") && !listed.text.contains("newer"), "{listed:?}");
+    query.get("/api/v1/label/job/values?start=1000&end=1100").await;
+    assert_eq!(receiver.fake.label_ranges.lock().last().map(|range| range.maxt), Some(START));
+
+    drop(receiver);
+    let is_away = async || query.instant("up", "").await.warnings().contains("is missing");
+    eventually("a warning about the receiver", is_away).await;
+    assert!(query.get("/api/v1/query?query=up&time=-100000").await.is_complete());
+}
+
 /// Queries the StoreAPI as a client with the user agent `agent`. Returns the number of series, and the warnings.
 async fn query_as(query: &Query, agent: &str) -> Result<(usize, Vec<String>), Status> {
     use thanos::series_response::Result as Part;

@@ -1,6 +1,7 @@
 //! The answers of endpoints about the times at which they have samples for some selectors. Each time is final with a fingerprint, or open.
 
 use super::Endpoint;
+use crate::ledger::hidden_times;
 use farview_model::{Labels, Matcher, Resolution, TimeRange};
 use farview_storeapi::fingerprints::{Fingerprint, Fingerprints, FingerprintsRequest, UNSETTLED, hash};
 use farview_storeapi::{EndpointInfo, Role};
@@ -53,7 +54,8 @@ fn with_former_slots(mut answer: Fingerprints, info: &EndpointInfo, request: &Fi
 /// Returns the times at which an endpoint may have samples, including late ones that it would accept.
 pub(crate) fn announced_times(info: &EndpointInfo) -> TimeRange {
     let extents = info.leaf.iter().flatten().flat_map(|holding| &holding.extents);
-    extents.filter(|extent| extent.range.maxt == i64::MAX).fold(info.range(), |range, extent| range.union(extent.range))
+    let open = extents.map(|extent| extent.range).filter(|range| range.maxt == i64::MAX);
+    open.fold(info.range().union(hidden_times(info)), TimeRange::union)
 }
 
 impl Timeline {

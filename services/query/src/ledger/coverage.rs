@@ -9,6 +9,8 @@
 //! A sidecar of Thanos announces all times if it does not know its oldest sample, for example while Prometheus has none. So does a query
 //! service above it. Such an endpoint replaces no store, and another endpoint only since its address is known.
 
+use super::empty_volumes::is_receiver_of_thanos;
+use super::out_of_order::hidden_before;
 use super::record::{CLOCK_TOLERANCE, Record, State, has_unknown_start, ranges};
 use super::{Announcement, Api, EndpointCriteria, Ledger, Missing, without};
 use farview_model::time::unix_millis;
@@ -103,7 +105,7 @@ impl Ledger {
                 && criteria.matches_address(&record.address)
                 && criteria.may_select(&record.metric_names)
         });
-        let mut reported: HashMap<(&Labels, &str), usize> = HashMap::new();
+        let mut reported: HashMap<(&Labels, &str, bool), usize> = HashMap::new();
         let mut missing: Vec<Missing> = Vec::new();
         for record in records {
             let is_served = record.shards.as_ref().is_some_and(|(group, slots)| live.serves(group, *slots));
@@ -122,9 +124,15 @@ impl Ledger {
                 let is_outdated = labels.is_empty()
                     && live.at(&record.address).is_some()
                     && !is_receiver(&record.component, &record.shards);
-                if is_outdated || !range.overlaps(criteria.range) || !criteria.may_match(labels) {
+                let hidden = hidden_before(range.mint);
+                let is_hidden = is_receiver_of_thanos(record) && hidden.contains(criteria.range.maxt);
+                if is_outdated || !(is_hidden || range.overlaps(criteria.range)) || !criteria.may_match(labels) {
                     continue;
                 }
+                let hidden = hidden.intersect(criteria.range);
+                // An endpoint that has the start of such a receiver has these samples too.
+                let start = EndpointCriteria { range: TimeRange::new(range.mint, range.mint), ..*criteria };
+                let criteria = if is_hidden { &start } else { criteria };
                 let has_late = |((_, info), _): &&Holder<'_>| record.late_from.is_none() || info.role() != Role::Store;
                 let is_foreign = |((_, info), _): &&Holder<'_>| {
                     record.is_foreign_to(info.shards.as_ref().and_then(|shards| shards.rules.as_ref()))
@@ -134,6 +142,7 @@ impl Ledger {
                 if gaps.is_empty() {
                     continue;
                 }
+                let gaps = if is_hidden { vec![hidden] } else { gaps };
                 let common = without(labels, criteria.replica_labels);
                 let is_replica = |((address, info), _): &&Holder<'_>| {
                     may_be_replica(info, record, labels, origins.get(&common).copied())
@@ -147,7 +156,7 @@ impl Ledger {
                     && others().any(|holder| has_late(&holder))
                     && self.gaps_of((record, labels, range), others(), criteria, now).is_empty();
                 // The endpoint that had these labels last stands for all that had them.
-                let first = *reported.entry((labels, &record.component)).or_insert(missing.len());
+                let first = *reported.entry((labels, &record.component, is_hidden)).or_insert(missing.len());
                 if let Some(first) = missing.get_mut(first).filter(|_| !labels.is_empty()) {
                     first.replica_answers &= replica_answers;
                     first.gaps.extend(gaps);

@@ -81,7 +81,9 @@ impl EndpointCriteria<'_> {
         if self.api == Api::Store && info.notices.iter().any(|text| farview_storeapi::notice::quotes_not_served(text)) {
             return None;
         }
-        if self.api == Api::Store && info.store.as_ref().is_some_and(|store| !store.range.overlaps(self.range)) {
+        if self.api == Api::Store
+            && info.store.as_ref().is_some_and(|store| !store.range.overlaps(self.range_for(info)))
+        {
             return Some("has no data in this time range");
         }
         if !info.label_sets.is_empty() && !info.label_sets.iter().any(|labels| self.may_match(labels)) {

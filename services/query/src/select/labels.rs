@@ -4,13 +4,15 @@ use super::Fanout;
 use crate::call::replicas::{self, Group};
 use crate::call::{Kind, Target, stragglers};
 use crate::endpoints::selector::take_matchers;
-use crate::endpoints::{Api, Endpoint};
+use crate::endpoints::{Api, Endpoint, EndpointCriteria};
 use crate::request::QueryRun;
 use farview_storeapi::{LabelsAnswer, LabelsRequest, StoreClient, StoreError};
 use std::sync::Arc;
 
 async fn ask(to: Target<'_>, mut request: LabelsRequest) -> Result<LabelsAnswer, StoreError> {
     request.matchers.extend(to.endpoint.extra_matchers.iter().cloned());
+    let criteria = EndpointCriteria { range: request.range, matchers: &request.matchers, ..EndpointCriteria::ALL };
+    request.range = to.endpoint.info.as_ref().map_or(request.range, |info| criteria.range_for(info));
     let client = StoreClient::new(to.channel);
     if request.label.is_empty() {
         client.label_names(&request, &to.options).await

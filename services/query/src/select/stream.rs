@@ -39,6 +39,8 @@ struct OpenStream {
     first: Option<DecodedFrame>,
     /// The endpoint cannot remove replica labels, so this service removes them.
     strip_locally: bool,
+    /// The request ends later than that of the query.
+    is_extended: bool,
 }
 
 impl EndpointTask {
@@ -84,13 +86,20 @@ impl EndpointTask {
         let needed = to.endpoint.info.as_ref().map(|info| super::needed_range(info, &request));
         // A spare store is queried although it is not needed.
         request.range = needed.filter(|range| !range.is_empty()).unwrap_or(request.range);
+        let criteria = super::criteria(&self.run, &request);
+        let extended = to.endpoint.info.as_ref().map_or(request.range, |info| criteria.range_for(info));
+        let is_extended = extended != request.range;
+        if is_extended {
+            // Only the chunks show which series the query has asked for.
+            request = SelectRequest { range: extended, skip_chunks: false, limit: 0, ..request };
+        }
         let strip_locally = !strips && !request.without_replica_labels.is_empty();
         if strip_locally {
             request.without_replica_labels.clear();
         }
         let mut frames: FrameStream = Box::pin(StoreClient::new(to.channel).select(&request, &to.options).await?);
         let first = frames.next().await.transpose()?;
-        Ok(OpenStream { frames, first, strip_locally })
+        Ok(OpenStream { frames, first, strip_locally, is_extended })
     }
 
     /// Returns the name of the endpoint in the sources of its chunks. Endpoints with the same data have the same name.
@@ -105,7 +114,7 @@ impl EndpointTask {
     async fn forward_frames(
         &self,
         call: &Attempt<'_>,
-        OpenStream { mut frames, first, strip_locally }: OpenStream,
+        OpenStream { mut frames, first, strip_locally, is_extended }: OpenStream,
         last: &mut Option<Labels>,
     ) -> Result<(), StreamError> {
         let timing = self.fanout.calls.timing;
@@ -134,6 +143,9 @@ impl EndpointTask {
                     self.check_labels(call.endpoint, &series)?;
                     if let Some(resume) = &resume {
                         series.retain(|series| series.labels > *resume);
+                    }
+                    if is_extended {
+                        series.retain_mut(|series| self.keep_requested_chunks(series));
                     }
                     tagger.tag(&mut series);
                     super::deleted::hide(&self.run, &mut series, &deletions, &self.request)?;
@@ -166,6 +178,16 @@ impl EndpointTask {
             let _ = self.sender.send(Message::Series(series, stripped_held)).await;
         }
         Ok(())
+    }
+
+    /// Removes the chunks that only an extended request has returned. Reports whether the series has any others.
+    fn keep_requested_chunks(&self, series: &mut ChunkSeries) -> bool {
+        series.chunks.retain(|chunk| chunk.mint <= self.request.range.maxt);
+        let has_samples = !series.chunks.is_empty();
+        if self.request.skip_chunks {
+            series.chunks.clear();
+        }
+        has_samples
     }
 
     /// Adds a notice of an endpoint to the report of the request.
