@@ -132,10 +132,9 @@ impl LateBacklogs {
     pub(crate) async fn watch(&self, client: &Client) {
         self.has_answer.notified().await;
         let started = now();
-        let mut answered = started - MAX_AGE;
         loop {
             let asked = now();
-            let lookback = (asked - answered).clamp(0, MAX_AGE) + COMPLETE_AFTER;
+            let lookback = (asked - self.state.lock().answered).clamp(0, MAX_AGE) + COMPLETE_AFTER;
             let answer = client.probe_backlogs(TimeRange::new(asked - lookback, asked)).await;
             if let Ok(answer) = &answer {
                 let mut state = self.state.lock();
@@ -144,8 +143,9 @@ impl LateBacklogs {
                 let recorded = answer.notes.iter().flat_map(|note| notice::parse_recorded_metrics(note));
                 state.recorded = recorded.map(str::to_owned).collect();
                 // A receiver that is away may know of further ones.
-                answered = if answer.missing.is_empty() { asked } else { answered };
-                state.answered = answered;
+                if answer.missing.is_empty() {
+                    state.answered = asked;
+                }
             }
             for _ in 0..IDLE_INTERVALS {
                 sleep(INTERVAL).await;
