@@ -155,6 +155,10 @@ pub(crate) struct EndpointFlags {
     /// immediately, as Thanos does, unless they are strict.
     #[arg(long = "farview.expect-for", default_value = "15m")]
     pub(crate) expect_for: PromDuration,
+    /// At least the --tsdb.out-of-order.time-window of the receivers of Thanos. They do not announce samples from before
+    /// the first one of a tenant. Queries for that much earlier are sent to them too, and are not cached.
+    #[arg(long = "farview.thanos-out-of-order-window", default_value = "1d")]
+    pub(crate) out_of_order_window: PromDuration,
     /// gRPC address or DNS name of the query services with the same endpoints as this one. They tell each other which
     /// data are expected, and which endpoints are gone for good. Repeatable.
     #[arg(long = "farview.query-service", value_name = "ADDRESS")]

@@ -71,6 +71,9 @@ impl Probe for InfoProbe {
         if let Some(group) = self.configured.group_of(address) {
             info.data_identity = group;
         }
+        if info.role() == Role::Receive && info.instance_id.is_empty() {
+            info.hidden_window = self.ledger.read().out_of_order_window;
+        }
         Ok(info)
     }
 
@@ -225,6 +228,7 @@ impl Endpoints {
         let started = farview_host::now();
         let mut ledger = Ledger::new(flags.expect_for.into(), replica_labels.clone(), started);
         ledger.tenant_label = config.web.enforce_tenancy.then(|| config.web.tenant_label.clone());
+        ledger.out_of_order_window = flags.out_of_order_window.as_millis();
         let ledger = Arc::new(RwLock::new(ledger));
         let probe = InfoProbe {
             calls,

@@ -174,6 +174,8 @@ pub struct Ledger {
     journals: HashMap<u64, Vec<EndpointInfo>>,
     /// The label of the tenants, if their names must not be shared.
     pub(crate) tenant_label: Option<String>,
+    /// `--farview.thanos-out-of-order-window`, in ms.
+    pub(crate) out_of_order_window: i64,
 }
 
 impl Ledger {
@@ -205,6 +207,7 @@ impl Ledger {
             seen_journals: HashMap::new(),
             journals: HashMap::new(),
             tenant_label: None,
+            out_of_order_window: 0,
         }
     }
 

@@ -33,7 +33,7 @@ async fn replica_with_targets(name: &str, instances: &[&str]) -> RunningStore {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_receiver_returns_its_samples_from_before_its_announced_start() {
-    const START: i64 = 10_000_000;
+    const START: i64 = 30 * 3_600_000;
     let named = |job| series(&[("__name__", "up"), ("job", job), ("tenant_id", "a")], 1.0);
     let mut newer = named("newer");
     newer.chunks = vec![AggrChunk {
@@ -50,17 +50,25 @@ async fn a_receiver_returns_its_samples_from_before_its_announced_start() {
     let script =
         move |request: &SelectRequest| if request.range.maxt < START { nothing(request) } else { frames(request) };
     let receiver = store(announced, Arc::new(script)).await;
-    let query = query(&[&receiver], &[]).await;
-    assert_eq!(query.instant("up", "").await.values("job"), [("late".to_owned(), "1".to_owned())]);
+    let window = "--farview.thanos-out-of-order-window=2d";
+    let lower = query(&[&receiver], &[window]).await;
+    let upper = query(&[], &[window, &format!("--endpoint={}", lower.grpc)]).await;
+    let query = lower;
+    let expected = [("late".to_owned(), "1".to_owned())];
+    assert_eq!(query.instant("up", "").await.values("job"), expected);
+    eventually("the samples above", async || upper.instant("up", "").await.values("job") == expected).await;
     let listed = query.get("/api/v1/series?match[]=up&start=1000&end=1100").await;
     assert!(listed.text.contains("late") && !listed.text.contains("newer"), "{listed:?}");
     query.get("/api/v1/label/job/values?start=1000&end=1100").await;
     assert_eq!(receiver.fake.label_ranges.lock().last().map(|range| range.maxt), Some(START));
 
     drop(receiver);
-    let is_away = async || query.instant("up", "").await.warnings().contains("is missing");
-    eventually("a warning about the receiver", is_away).await;
+    let is_away = async |service: &Query| service.instant("up", "").await.warnings().contains("is missing");
+    eventually("a warning about the receiver", async || is_away(&query).await && is_away(&upper).await).await;
     assert!(query.get("/api/v1/query?query=up&time=-100000").await.is_complete());
+    drop(query);
+    let lacks_lower = async || upper.instant("up", "").await.warnings().starts_with("\"query ");
+    eventually("a warning about the query service", lacks_lower).await;
 }
 
 /// Queries the StoreAPI as a client with the user agent `agent`. Returns the number of series, and the warnings.

@@ -236,7 +236,7 @@ impl Grpc {
         // The rules above this service have lacked these data too.
         info.senders = self.endpoints.ledger().announced_backlogs();
         info.abandoned = self.endpoints.ledger().abandoned().to_vec();
-        let mut range = TimeRange::EMPTY;
+        let mut range = self.endpoints.ledger().hidden_times();
         let mut tsdbs = Vec::new();
         let endpoints = self.endpoints.all();
         info.data_version = crate::endpoints::timeline::version(&endpoints);

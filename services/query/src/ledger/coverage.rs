@@ -9,8 +9,6 @@
 //! A sidecar of Thanos announces all times if it does not know its oldest sample, for example while Prometheus has none. So does a query
 //! service above it. Such an endpoint replaces no store, and another endpoint only since its address is known.
 
-use super::empty_volumes::is_receiver_of_thanos;
-use super::out_of_order::hidden_before;
 use super::record::{CLOCK_TOLERANCE, Record, State, has_unknown_start, ranges};
 use super::{Announcement, Api, EndpointCriteria, Ledger, Missing, without};
 use farview_model::time::unix_millis;
@@ -124,8 +122,8 @@ impl Ledger {
                 let is_outdated = labels.is_empty()
                     && live.at(&record.address).is_some()
                     && !is_receiver(&record.component, &record.shards);
-                let hidden = hidden_before(range.mint);
-                let is_hidden = is_receiver_of_thanos(record) && hidden.contains(criteria.range.maxt);
+                let hidden = self.hidden_times_of(record, labels, range.mint);
+                let is_hidden = hidden.contains(criteria.range.maxt);
                 if is_outdated || !(is_hidden || range.overlaps(criteria.range)) || !criteria.may_match(labels) {
                     continue;
                 }

@@ -5,43 +5,54 @@
 //!
 //! For example, a tenant begins at 12:00, and an agent then delivers its backlog from 10:00 on. A request for 10:00 to 11:00 is extended to
 //! 12:00, and the chunks after 11:00 are dropped.
+//!
+//! The invariant: a request for the times within the out-of-order window before a start gets these samples, or tells that they are missing.
+//! The window is a flag, because Thanos does not announce it either. Without a limit, each query of the past would need the receivers.
 
-use super::EndpointCriteria;
-use super::record::ranges;
-use farview_model::TimeRange;
-use farview_storeapi::{EndpointInfo, Role};
+use super::empty_volumes::is_receiver_of_thanos;
+use super::record::{Record, ranges};
+use super::{EndpointCriteria, Ledger};
+use farview_model::{Labels, TimeRange, is_of_receiver};
+use farview_storeapi::EndpointInfo;
 
-/// Time before the start of a tenant in which such samples are looked for, in ms. It is three times the backlog of an agent. Without a limit,
-/// each query of the past would need the receivers, and could not be cached.
-const MAX_LATENESS: i64 = 24 * 3_600_000;
-
-/// Returns the times of the hidden samples of a tenant that begins at `start`, in ms.
-pub(super) fn hidden_before(start: i64) -> TimeRange {
+/// Returns the times of the hidden samples of a tenant that begins at `start`. In ms.
+fn hidden_before(start: i64, window: i64) -> TimeRange {
     // A tenant without samples begins at the end of time.
-    if start == i64::MAX {
+    if window == 0 || start == i64::MAX || start == i64::MIN {
         return TimeRange::EMPTY;
     }
-    TimeRange::new(start.saturating_sub(MAX_LATENESS), start.saturating_sub(1))
-}
-
-fn hides_samples(info: &EndpointInfo) -> bool {
-    info.role() == Role::Receive && info.instance_id.is_empty()
+    TimeRange::new(start.saturating_sub(window), start - 1)
 }
 
 /// Returns the times before its announced start at which an endpoint may have samples.
 pub(crate) fn hidden_times(info: &EndpointInfo) -> TimeRange {
-    if hides_samples(info) { hidden_before(info.range().mint) } else { TimeRange::EMPTY }
+    hidden_before(info.range().mint, info.hidden_window)
+}
+
+impl Ledger {
+    /// Returns the times of the hidden samples with these labels in a record. A query service can have a receiver of Thanos below it.
+    pub(super) fn hidden_times_of(&self, record: &Record, labels: &Labels, start: i64) -> TimeRange {
+        let may_hide = is_receiver_of_thanos(record) || record.is_query() && is_of_receiver(labels);
+        hidden_before(start, if may_hide { self.out_of_order_window } else { 0 })
+    }
+
+    /// Returns the times of the hidden samples of all receivers. A query service above this one has to ask for them too.
+    pub(crate) fn hidden_times(&self) -> TimeRange {
+        let data =
+            self.records().filter(|record| is_receiver_of_thanos(record)).flat_map(|record| record.data.values());
+        data.map(|times| hidden_before(times.mint, self.out_of_order_window)).fold(TimeRange::EMPTY, TimeRange::union)
+    }
 }
 
 impl EndpointCriteria<'_> {
     /// Returns the range that an endpoint has to be asked for. It includes the requested one.
     pub(crate) fn range_for(&self, info: &EndpointInfo) -> TimeRange {
-        if !hides_samples(info) || self.range.is_empty() {
+        if info.hidden_window == 0 || self.range.is_empty() {
             return self.range;
         }
         let tenants = ranges(info, &info.label_sets).into_iter().filter(|(labels, _)| self.may_match(labels));
-        let starts =
-            tenants.map(|(_, times)| times.mint).filter(|start| hidden_before(*start).contains(self.range.maxt));
+        let is_hiding = |start: &i64| hidden_before(*start, info.hidden_window).contains(self.range.maxt);
+        let starts = tenants.map(|(_, times)| times.mint).filter(is_hiding);
         TimeRange::new(self.range.mint, starts.fold(self.range.maxt, i64::max))
     }
 }

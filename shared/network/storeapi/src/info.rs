@@ -96,6 +96,9 @@ pub struct EndpointInfo {
     pub version: String,
     /// Whether it evaluates queries by [other rules](ENGINE_VERSION) than this process.
     pub has_other_engine: bool,
+    /// The time before the start of each label set in which it may have samples, in ms. It is not sent: a query service sets it for a
+    /// receiver of Thanos.
+    pub hidden_window: i64,
     /// An ID that is equal for endpoints with exactly the same data. Empty if unknown.
     pub data_identity: String,
     /// Notices about the endpoint's data for operators.
@@ -366,6 +369,7 @@ impl EndpointInfo {
             query: response.query.is_some(),
             status: response.status.is_some(),
             instance_id: farview.instance_id,
+            hidden_window: 0,
             has_other_engine: !farview.version.is_empty() && farview.engine_version != ENGINE_VERSION,
             version: farview.version,
             data_identity: farview.data_identity,
