@@ -229,6 +229,24 @@ async fn labels_that_differ_between_pods_must_be_left_out_or_dropped() {
 }
 
 #[tokio::test]
+async fn a_query_service_needs_the_out_of_order_window_of_thanos() {
+    let stage = Stage::new();
+    let pod = |name: &str, image: &str, args: &str| {
+        let spec = format!("{{containers: [{{image: {image}, args: [{name}, {args}]}}]}}");
+        format!("---\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {spec}}}\n")
+    };
+    for (image, window, own, is_found) in
+        [("thanos", "3d", "1d", true), ("thanos", "3d", "72h", false), ("farview", "3d", "1d", false)]
+    {
+        let receiver = format!("--objstore.config-file=/bucket.yml, --tsdb.out-of-order.time-window={window}");
+        let query = format!("'--endpoint=dns+all:10901', --farview.thanos-out-of-order-window={own}");
+        let pods = pod("receive", image, &receiver) + &pod("query", "farview", &query);
+        let (_, text) = check(&[&stage.file("move.yaml", pods)]).await;
+        assert_eq!(text.contains("FARVIEW_THANOS_OUT_OF_ORDER_WINDOW=3d"), is_found, "{image} {own}: {text}");
+    }
+}
+
+#[tokio::test]
 async fn shards_and_times_without_a_store_are_found() {
     let stage = Stage::new();
     let shard = |kept: u32, modulus: u32| {

@@ -42,6 +42,8 @@ pub(super) struct Container<'a> {
     pub(super) bucket: Option<String>,
     /// The rules of `--selector.relabel-config`, if they are in the manifests.
     pub(super) selector: Vec<RelabelConfig>,
+    /// Whether it still has the image of Thanos.
+    pub(super) is_thanos: bool,
 }
 
 /// Returns the containers of all pods.
@@ -158,7 +160,8 @@ fn farview<'a, S: Services>(pod: &Pod<'a>, container: &'a Value) -> Option<Conta
         service.prometheus = beside(pod, container, &environment, bucket.is_some(), &mut service);
     }
     let selector = selector(pod, container, &words, &service).unwrap_or_default();
-    Some(Container { service, pod: Some(pod.clone()), bucket, selector })
+    let is_thanos = !image(container).0.contains("farview");
+    Some(Container { service, pod: Some(pod.clone()), bucket, selector, is_thanos })
 }
 
 fn selector(pod: &Pod<'_>, container: &Value, words: &[String], service: &Service) -> Option<Vec<RelabelConfig>> {
@@ -359,7 +362,7 @@ fn operated<'a, S: Services>(manifests: &Manifests, object: &Value) -> Vec<Conta
             ..Service::default()
         };
         check_secrets::<S>(manifests, object, &mut service);
-        Container { service, pod: None, bucket: None, selector: Vec::new() }
+        Container { service, pod: None, bucket: None, selector: Vec::new(), is_thanos: false }
     };
     replicas.map(sidecar).collect()
 }

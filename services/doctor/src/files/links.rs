@@ -2,6 +2,7 @@
 
 use super::containers::{Container, port};
 use super::manifests::{Manifests, items, namespace, text};
+use farview_config::PromDuration;
 use farview_discovery::Target;
 use farview_facts::bucket::Inventory;
 use farview_facts::query::{Answer, Endpoint, Name, Protocol, Query};
@@ -15,7 +16,12 @@ pub(super) fn connect(manifests: &Manifests, containers: &mut [Container<'_>]) {
     for at in 0..containers.len() {
         let own = &containers[at];
         match own.service.component.as_str() {
-            "query" => containers[at].service.query = Some(query(manifests, own, containers)),
+            "query" => {
+                let query = query(manifests, own, containers);
+                let too_short = short_window(own, &query, containers);
+                containers[at].service.invalid.extend(too_short);
+                containers[at].service.query = Some(query);
+            }
             "store" => {
                 let compactors =
                     containers.iter().filter(|one| one.service.component == "compact" && one.bucket == own.bucket);
@@ -89,6 +95,25 @@ fn query(manifests: &Manifests, own: &Container<'_>, all: &[Container<'_>]) -> Q
             .for_each(|endpoint| endpoint.protocol = endpoint.protocol.filter(|one| *one == Protocol::Other));
     }
     query
+}
+
+/// Returns an error if a query service would miss the out-of-order samples of a receiver of Thanos among its endpoints.
+fn short_window(own: &Container<'_>, query: &Query, all: &[Container<'_>]) -> Option<String> {
+    const OWN_FLAG: &str = "farview.thanos-out-of-order-window";
+    const FLAG: &str = "tsdb.out-of-order.time-window";
+    let window = |one: &Container<'_>, flag| Some(one.service.flag(flag).parse::<PromDuration>().ok()?.as_millis());
+    let may_be_read = |one: &&Container<'_>| {
+        query.endpoints.iter().any(|endpoint| endpoint.service.as_ref().is_none_or(|id| *id == one.service.id))
+    };
+    let receivers = all.iter().filter(|one| one.is_thanos && one.service.explicit.contains(FLAG)).filter(may_be_read);
+    let longest = receivers.max_by_key(|one| window(one, FLAG))?;
+    (window(longest, FLAG)? > window(own, OWN_FLAG)?).then(|| {
+        let value = longest.service.flag(FLAG);
+        format!(
+            "a receiver of Thanos has --{FLAG}={value}, and queries can lack its oldest samples; set the variable \
+             FARVIEW_THANOS_OUT_OF_ORDER_WINDOW={value} or --{OWN_FLAG}"
+        )
+    })
 }
 
 fn text_of_selector(service: &Value) -> String {
