@@ -27,6 +27,8 @@ const UNUSUAL_BY: i64 = 10_000;
 const EXPECTED_FOR: i64 = 36 * 3_600_000;
 /// Maximum time by which the last scrape of a sender can turn out to be earlier, in ms.
 const MAX_CORRECTION: i64 = 3 * 60_000;
+/// Maximum time from the announcement of samples by a receiver until queries get them, in ms.
+const VISIBLE_WITHIN: i64 = 4_000;
 /// A name that only a selector for all metrics matches.
 const UNUSED_METRIC: &str = "?";
 
@@ -63,6 +65,15 @@ pub(super) struct Sender {
     /// Whether its delay was unusual at the last announcement.
     #[serde(skip)]
     is_delayed: bool,
+    /// The number of endpoints that have made that announcement.
+    #[serde(skip)]
+    announcers: usize,
+    /// Whether it is a ruler that receivers announce.
+    #[serde(skip)]
+    is_remote_ruler: bool,
+    /// The time at which such a ruler has caught up, and its progress before that. It is set until queries get its backlog.
+    #[serde(skip)]
+    returning: Option<(i64, i64)>,
 }
 
 /// Samples that a sender has not delivered. Times are in Unix ms.
@@ -80,6 +91,8 @@ fn as_map<S: serde::Serializer>(labels: &Labels, out: S) -> Result<S::Ok, S::Err
 
 impl Sender {
     fn update(&mut self, announced: &[&SenderInfo], now: i64) {
+        let previous = self.last_scrape;
+        let owed = self.progress().filter(|_| self.is_remote_ruler && self.is_late());
         self.backlog_after = announced.iter().filter_map(|info| info.backlog_after).min();
         self.is_backlog_new = announced.iter().all(|info| info.is_backlog_new || info.backlog_after.is_none());
         self.awaited_gaps = announced.iter().flat_map(|info| &info.awaited_gaps).copied().collect();
@@ -106,7 +119,10 @@ impl Sender {
         // A receiver that has not seen the last scrape still waits for it, or for an earlier one.
         let caught_up = announced.iter().filter(|info| info.last_scrape == self.last_scrape);
         let time_to_next = caught_up.map(|info| info.time_to_next_scrape()).filter(|time| *time > 0).min();
-        self.is_delayed = self.record_delay(time_to_next.unwrap_or(self.interval), now);
+        let has_same_announcers = std::mem::replace(&mut self.announcers, announced.len()) == announced.len();
+        let has_advanced = has_same_announcers && self.last_scrape > previous;
+        self.is_delayed = self.record_delay(time_to_next.unwrap_or(self.interval), has_advanced, now);
+        self.await_backlog(owed, now);
         // Receivers correct their guess when other senders turn out to have stopped too. The series leave them after an hour or more.
         let is_known = last_scrape.is_some() && (NORMAL_DELAY..IN_MEMORY_FOR).contains(&self.delay(now));
         let others = Vec::from_iter(announced.iter().flat_map(|info| &info.other_labels));
@@ -114,6 +130,16 @@ impl Sender {
             self.other_labels.clear();
         }
         self.other_labels.extend(others.into_iter().map(Labels::to_map));
+    }
+
+    fn is_late(&self) -> bool {
+        self.backlog_after.is_some() || self.is_delayed
+    }
+
+    /// Keeps the results after the time `owed` outstanding for a moment, if they have just arrived. Other rulers catch up at once.
+    fn await_backlog(&mut self, owed: Option<i64>, now: i64) {
+        self.returning = self.returning.or(owed.filter(|_| !self.is_late()).map(|owed| (now, owed)));
+        self.returning.take_if(|(since, _)| !(0..VISIBLE_WITHIN).contains(&(now - *since)));
     }
 
     /// Removes the results of a ruler that another one with the same labels has written later. The part of its name after the dot changes with
@@ -141,9 +167,13 @@ impl Sender {
     }
 
     /// Returns whether the current delay is unusual. `time_to_next` is the time from the last scrape until the next one is due, in ms.
-    fn record_delay(&mut self, time_to_next: i64, now: i64) -> bool {
+    fn record_delay(&mut self, time_to_next: i64, has_advanced: bool, now: i64) -> bool {
         let Some(last) = self.last_scrape else { return false };
         let age = now.saturating_sub(last).max(0);
+        // A sender may have been silent when this service started. Only its next scrape shows the usual delay.
+        if self.ages.is_none() && !has_advanced {
+            return age.saturating_sub(time_to_next) > UNUSUAL_BY;
+        }
         let (began, shortest) = self.ages.get_or_insert((now, [age; 3]));
         if !(0..NORMAL_DELAY).contains(&(now - *began)) {
             *began = now;
@@ -202,7 +232,11 @@ impl Sender {
     /// Returns the same as [`Self::behind`] for a delay that is unusual, but too short for a warning.
     fn delayed(&self, gone: Option<i64>, now: i64) -> Option<Outstanding> {
         let progress = self.backlog(gone).or_else(|| self.is_delayed.then(|| self.last_arrival())?);
-        progress.filter(|_| self.behind(gone, now).is_none())
+        let returning = || {
+            let problem = "its backlog has just arrived".to_owned();
+            Some(Outstanding { arrived: self.returning?.1, until: i64::MAX, problem })
+        };
+        progress.or_else(returning).filter(|_| self.behind(gone, now).is_none())
     }
 
     /// Returns its outstanding samples, unless their delay is normal.
@@ -220,6 +254,8 @@ impl Ledger {
         let now = unix_millis(now);
         let mut announced: BTreeMap<&str, Vec<&SenderInfo>> = BTreeMap::new();
         let all = self.present.values().flat_map(|(record, info)| self.unreplicated(record, &info.senders));
+        let receivers = self.present.values().filter(|(record, _)| record.role() == farview_storeapi::Role::Receive);
+        let of_receivers = BTreeSet::from_iter(receivers.flat_map(|(_, info)| &info.senders).map(|info| &info.name));
         let (late, current): (Vec<_>, Vec<_>) = all.partition(|info| !info.late_backlogs.is_empty());
         self.late_backlogs = late.into_iter().cloned().collect();
         self.late_backlogs.sort_by(|a, b| (&a.name, &a.labels, a.reach).cmp(&(&b.name, &b.labels, b.reach)));
@@ -233,6 +269,7 @@ impl Ledger {
         }
         self.senders.retain(|name, sender| {
             let before = sender.progress();
+            sender.is_remote_ruler |= sender.labels.get(METRIC_NAME).is_some() && of_receivers.contains(name);
             sender.update(announced.get(name.as_str()).map_or(&[], Vec::as_slice), now);
             sender.remove_continued_results(name, &announced);
             for one in self.abandoned.iter_mut().filter(|one| one.address == *name) {
@@ -247,7 +284,7 @@ impl Ledger {
                 let last_scrape = rfc3339_seconds(last);
                 tracing::warn!(name, labels = %sender.labels, last_scrape, "a silent sender is no longer expected");
             }
-            sender.progress().is_some()
+            sender.progress().is_some() || sender.returning.is_some()
         });
         self.late_backlogs.extend(Vec::from_iter(self.returned_endpoints()));
     }
@@ -654,9 +691,43 @@ mod tests {
                 sender.is_delayed || sender.behind(None, second * 1_000).is_some()
             };
             let reported = Vec::from_iter((600..=1_200).step_by(5).filter(|second| is_delayed(*second, *second)));
-            assert!(reported.is_empty(), "{usual} {batch}: {reported:?}");
+            // Until the second batch, a long delay could be a silence.
+            let unknown = Vec::from_iter((600..600 + batch).step_by(5).filter(|_| usual > 0));
+            assert_eq!(reported, unknown, "{usual} {batch}");
             let silence = Vec::from_iter((5..300).step_by(5).filter(|seconds| !is_delayed(1_200 + seconds, 1_200)));
             assert!(silence.iter().all(|seconds| *seconds <= 25), "{usual} {batch}: {silence:?}");
+        }
+    }
+
+    #[test]
+    fn a_sender_that_is_silent_at_the_start_is_reported_at_once() {
+        let announced =
+            |last| SenderInfo { last_scrape: Some(last), interval: 10_000, is_steady: true, ..SenderInfo::default() };
+        let mut sender = Sender::default();
+        sender.update(&[&announced(0)], 35_000);
+        assert!(sender.is_delayed);
+        // A second receiver has answered.
+        sender.update(&[&announced(0), &announced(1_000)], 36_000);
+        assert!(sender.is_delayed);
+    }
+
+    #[test]
+    fn the_backlog_of_a_ruler_is_outstanding_until_queries_get_it() {
+        let labels = Labels::from_pairs([(METRIC_NAME, "errors")]);
+        let waiting = SenderInfo { labels: labels.clone(), backlog_after: Some(90 * MINUTE), ..SenderInfo::default() };
+        let running = |minute| SenderInfo { labels: labels.clone(), ..west(minute) };
+        for (before, after) in [(waiting, None), (running(90), Some(running(100)))] {
+            let mut ledger = ledger(0);
+            announce(&mut ledger, 100, vec![before]);
+            announce(&mut ledger, 100, Vec::from_iter(after));
+            let matchers = [Matcher::equal(METRIC_NAME, "errors")];
+            let criteria = EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL };
+            let counts = [3, 4].map(|seconds| {
+                let now = at(100) + Duration::from_secs(seconds);
+                ledger.observe_senders(now);
+                ledger.delayed_senders(&criteria, now).len()
+            });
+            assert_eq!(counts, [1, 0]);
         }
     }
 
