@@ -204,8 +204,10 @@ impl farview_bootstrap::App for App {
         let metrics = process.registry.register(Metrics::register);
         let options = engine_options(&config)?;
         let mut destinations = Vec::new();
+        let mut tenants = 0;
         for endpoint in results.remote_write.parse::<RemoteWriteFile>()?.unwrap_or_default().remote_write {
             let (name, remote) = RemoteWrite::new(endpoint, external.clone()).context("--remote-write.config")?;
+            tenants = remote.tenant_hash().wrapping_add(tenants);
             destinations.push((name, Destination::Remote(Box::new(remote))));
         }
         let (journal, membership) = join(&config, &process, &instance_id, destinations.is_empty()).await?;
@@ -262,6 +264,7 @@ impl farview_bootstrap::App for App {
             earlier,
             notices: Arc::default(),
             stores_progress: stored.is_some(),
+            tenants,
             folder: results.data_dir.clone(),
             recent: journal
                 .clone()

@@ -34,6 +34,7 @@ use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, is_stale_n
 use farview_rules::{
     ALERT_FIRED, ALERT_KEPT, ALERT_OWNER, ALERT_VALUE, ALERTS, ALERTS_FOR_STATE, Pattern, Rule, Sample, Saved,
 };
+use farview_storeapi::corrections::{FORMER_LABEL, OFFSET_LABEL};
 use farview_storeapi::notice::take_labels;
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
@@ -57,8 +58,6 @@ pub(crate) const DROPPED_PROGRESS: &str = "write_relabel_configs drops the serie
 const GAP_LABELS: [&str; 2] = ["missing_source", "missing_labels"];
 /// The label of a gap with the [ID](Rule::id) of its rule, if others have the same name.
 const EXPRESSION_LABEL: &str = "expression";
-/// The label of [`EVALUATED`] with a name that a rule has had, and whose alerts still fire.
-const FORMER_LABEL: &str = "former_rule";
 /// The beginning of the name under which the state of an alert has a label of `--restore-ignored-label`.
 const SAVED_PREFIX: &str = "farview_alert_";
 /// The metrics that each alerting rule writes.
@@ -131,6 +130,8 @@ pub(crate) struct History {
     pub(crate) notices: Arc<Mutex<BTreeSet<String>>>,
     /// Whether relabelling keeps [`EVALUATED`].
     pub(crate) stores_progress: bool,
+    /// A hash of the tenants to which remote write sends the results, or 0.
+    pub(crate) tenants: u64,
     /// The result of [`Self::added_labels`].
     pub(crate) added: OnceLock<Labels>,
     /// Its result in the previous process, or what the results of Thanos show.
@@ -538,7 +539,7 @@ impl History {
     /// Returns false for the progress of another ruler that has the labels of this one, and more. An endpoint of remote write may add any labels.
     fn is_own_mark(&self, mark: &Sample) -> bool {
         let is_expected = |name: &str| {
-            [METRIC_NAME, "rule", "rule_group", namesakes::OFFSET_LABEL, EXPRESSION_LABEL, FORMER_LABEL]
+            [METRIC_NAME, "rule", "rule_group", OFFSET_LABEL, EXPRESSION_LABEL, FORMER_LABEL]
                 .iter()
                 .chain(&GAP_LABELS)
                 .any(|label| *label == name)

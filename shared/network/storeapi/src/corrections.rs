@@ -31,6 +31,11 @@ pub const DERIVED_LABEL: &str = "farview_derived";
 /// The labels of [`EARLY_RESULTS`] with the labels of the sender, and with the first and the last time in Unix ms.
 pub const EARLY_LABELS: [&str; 3] = ["missing_labels", "farview_from", "farview_until"];
 
+/// The label of the series about the progress of rules with their `query_offset`, in ms.
+pub const OFFSET_LABEL: &str = "query_offset_ms";
+/// The label of such a series with the name that the alerts of a rule still have. It tells of no missing results.
+pub const FORMER_LABEL: &str = "former_rule";
+
 const VERSION_LABEL: &str = "farview_version";
 const WITHDRAWN_LABEL: &str = "farview_withdrawn";
 

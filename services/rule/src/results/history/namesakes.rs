@@ -3,17 +3,18 @@
 //! Both write the same series [`EVALUATED`](super::EVALUATED). A ruler that restarts would take the progress of the other one for its own, and
 //! skip the times that it has missed. Each group therefore also writes [`BY_RULES`], with a hash of the names of its rules. That series counts
 //! only if another one was written at the same time. Otherwise, the other hash is that of the same group after an edit.
+//!
+//! Rulers with the same rules can write to different tenants, and read all of them. So the hash includes the tenant.
 
 use super::{History, Unreadable};
 use crate::book::GroupEntry;
 use crate::results::recent::Recent;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
 use farview_rules::Sample;
+use farview_storeapi::corrections::OFFSET_LABEL;
 use xxhash_rust::xxh64::xxh64;
 
 pub(super) const BY_RULES: &str = "farview_rule_set_evaluated_timestamp_seconds";
-/// The label of [`BY_RULES`] with the `query_offset` of the group in ms.
-pub(super) const OFFSET_LABEL: &str = "query_offset_ms";
 
 /// Returns the offset in a sample of [`BY_RULES`].
 pub(super) fn query_offset(set: &Sample) -> i64 {
@@ -29,7 +30,7 @@ impl History {
             let content = xxh64(rule.query.as_bytes(), external.with(&Labels::from_pairs(&rule.labels)).hash64());
             xxh64(rule.name.as_bytes(), if has_content { content } else { 0 })
         });
-        format!("{:016x}", hashes.fold(0, u64::wrapping_add))
+        format!("{:016x}", hashes.fold(self.tenants, u64::wrapping_add))
     }
 
     /// Returns the labels of [`BY_RULES`] for a group.

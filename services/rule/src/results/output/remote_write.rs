@@ -70,6 +70,15 @@ pub(crate) struct RemoteWrite {
 }
 
 impl RemoteWrite {
+    /// Returns a hash of the headers and the path that can name a tenant. It is 0 without any.
+    pub(crate) fn tenant_hash(&self) -> u64 {
+        let headers =
+            self.headers.iter().filter(|(name, _)| ["tenant", "orgid"].iter().any(|part| name.as_str().contains(part)));
+        let path = Some(self.url.path()).filter(|path| !path.starts_with("/api/v1/"));
+        let names = headers.map(|(_, value)| value.as_bytes()).chain(path.map(str::as_bytes));
+        names.map(|name| xxhash_rust::xxh64::xxh64(name, 0)).fold(0, u64::wrapping_add)
+    }
+
     /// Returns the name and the client of an endpoint.
     pub(crate) fn new(config: Endpoint, external: Labels) -> anyhow::Result<(String, Self)> {
         let url = Url::parse(config.url.trim()).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
