@@ -191,38 +191,72 @@ async fn an_alert_gets_the_incident_that_a_ruler_with_remote_write_records_after
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_rules_have_read_before_the_stop_of_another_ruler_was_known_is_corrected() {
-    let run = async |offset: i64| {
+async fn what_rules_have_read_before_the_outage_of_another_ruler_was_known_is_corrected() {
+    let run = async |offset: i64, strategy: &str, is_killed: bool| {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
         let inbox = Inbox::start(None).await.unwrap();
         let (receiver, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
         let of_query = addresses();
-        let file = |rules: &str| format!("groups: [{{name: a, query_offset: {offset}ms, rules: [{rules}]}}]");
-        let records = file("{record: clock, expr: 'vector(time())'}");
-        let mut recorder = remote_ruler(dir, &records, &url, of_query.0, &inbox).await;
+        let file =
+            |rules: &str| format!("groups: [{{name: a, query_offset: {offset}ms, {strategy} rules: [{rules}]}}]");
+        let records =
+            file("{record: clock, expr: 'vector(time())'}, {alert: First, expr: 'time() - max(began) > 10 < 15'}");
+        let mut own_query = query_service(dir, addresses(), &[&receiver]).await;
+        let mut recorder = remote_ruler(dir, &records, &url, own_query.http, &inbox).await;
         let rules = file(
             "{record: age, expr: 'time() - clock'}, {alert: Old, expr: 'max_over_time(age[1h]) > 8'},
-             {alert: Short, expr: 'clock >= on () began < on () began + 5'}",
+             {alert: Short, expr: 'clock >= on () began < on () began + 5'},
+             {alert: Second, expr: 'count(ALERTS{alertname=\"First\"})'}",
         );
         let reader = ruler(dir, ("reader", "ruler"), &rules, of_query.0, &inbox).await;
         let query = query_service(dir, of_query, &[&receiver, &reader]).await;
         let is_running = |answer: &Answer| answer.is_complete() && answer.vector().len() == 1;
         query.until("age and on () farview_rule_heartbeat", &[], "results", is_running).await.unwrap();
-        recorder.kill().await.unwrap();
+        let stopped = if is_killed { &mut recorder } else { &mut own_query };
+        stopped.kill().await.unwrap();
         let began = now() - offset + 1_000;
         push(&url, &[series("", "began", "a", [(began - 1_000, began as f64 / 1_000.0)].into_iter())]).await;
         let lacks_data = async || shown_rule(&reader, "age").await["health"] != "ok";
         farview_testkit::until("the recording rule lacks data", lacks_data).await;
-        recorder.restart().unwrap();
+        farview_testkit::until("the incidents are over", async || now() - offset > began + 20_000).await;
+        stopped.restart().unwrap();
         arrival(&inbox, "Short", 0, Received::is_firing).await;
+        arrival(&inbox, "Second", 0, Received::is_firing).await;
         let has_info = |answer: &Answer| answer.infos().concat().contains("known to owe samples");
         let stored = query.until("max_over_time(age[1h]) > 8", &[], "the info", has_info).await.unwrap();
         assert_eq!(stored.vector().len(), 1);
         let is_corrected = async || shown_rule(&reader, "Old").await["state"] == "inactive";
         farview_testkit::until("the false alert has ended", is_corrected).await;
     };
-    tokio::join!(run(0), run(60_000));
+    let abort = "partial_response_strategy: abort,";
+    tokio::join!(run(0, "", true), run(60_000, abort, true), run(60_000, "", false));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ruler_catches_up_although_its_twin_in_another_tenant_has_gone_on() {
+    const RULES: &str = "groups: [{name: a, interval: 2s, rules: [{record: one, expr: 'vector(1)'}]}]";
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let (receiver, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    let query = query_service(dir, addresses(), &[&receiver]).await;
+    let twin = async |tenant: &str| {
+        let mut flags = rule_arguments(dir, RULES, &inbox);
+        flags.extend([format!("--query={}", query.http), format!("--data-dir={}/{tenant}", dir.display())]);
+        let endpoint = format!("{{url: '{url}/api/v1/receive', headers: {{THANOS-TENANT: {tenant}}}}}");
+        flags.push(format!("--remote-write.config={{remote_write: [{endpoint}]}}"));
+        start(dir, "rule", addresses(), &flags).await
+    };
+    let _running = twin("a").await;
+    let mut stopped = twin("b").await;
+    let has_result = |answer: &Answer| !answer.vector().is_empty();
+    query.until("min(count_over_time(one[1h])) > 3 and count(one) == 2", &[], "results", has_result).await.unwrap();
+    stopped.kill().await.unwrap();
+    let difference = r#"sum(count_over_time(one{tenant_id="a"}[1h])) - sum(count_over_time(one{tenant_id="b"}[1h]))"#;
+    query.until(&format!("{difference} > 10"), &[], "a gap", has_result).await.unwrap();
+    stopped.restart().unwrap();
+    query.until(&format!("{difference} < 5"), &[], "the results of the gap", has_result).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

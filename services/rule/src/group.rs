@@ -291,6 +291,7 @@ impl GroupRun {
         let mut delay = if is_lasting { longest } else { RETRY_DELAYS.0 };
         let mut seconds = None;
         let mut samples = 0;
+        let mut has_told = false;
         loop {
             if self.rules.iter().any(RuleRun::awaits_journal) && !self.scope.shared.history.lacks_journal() {
                 // The rules that read results wait for this.
@@ -311,6 +312,11 @@ impl GroupRun {
                 self.is_hurried = has_overrun && seconds * 2_000.0 > MIN_CATCH_UP as f64;
                 self.overruns = if has_overrun { self.overruns.saturating_add(1) } else { 0 };
                 break;
+            }
+            // The rules of other rulers must not take the last results for current until the interval ends.
+            if !has_told && now() + delay - began > MAX_PATIENCE && self.scope.shared.history.writes_own_series() {
+                has_told = true;
+                self.write_progress();
             }
             sleep(duration(delay)).await;
             delay = doubled(delay, longest);

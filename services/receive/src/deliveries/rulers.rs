@@ -28,24 +28,25 @@ fn is_current(times: &[i64], now: i64) -> bool {
 /// Returns the results that wait, as senders with a backlog.
 pub(super) fn waiting_results(stream: &Stream, slots: Slots, now: i64) -> Vec<SenderInfo> {
     let recent = TimeRange::new(now - MAX_AGE, i64::MAX);
-    let marks = stream.select(
-        &[Matcher::equal(METRIC_NAME, PROGRESS), Matcher::equal(SenderInfo::SKIPPED_LABEL, "")],
-        recent,
-        slots,
-    );
+    let pairs = [(METRIC_NAME, PROGRESS), (SenderInfo::SKIPPED_LABEL, ""), (corrections::FORMER_LABEL, "")];
+    let marks = stream.select(&pairs.map(|(name, value)| Matcher::equal(name, value)), recent, slots);
     let describe = |mark: SeriesRef<'_>| {
         // Other series about the progress have a remark in parentheses.
         let name = mark.get("rule").filter(|name| !name.ends_with(')'))?;
         let metric = Labels::from_pairs([(METRIC_NAME, name)]);
         let affected = mark.get("missing_labels").and_then(take_labels).unwrap_or_default().0;
         let labels = affected.with(stream.external()).with(&metric);
+        // The mark does not tell the kind of its rule.
+        let alerts = labels.with(&Labels::from_pairs([(METRIC_NAME, "ALERTS"), ("alertname", name)]));
+        let offset = mark.get(corrections::OFFSET_LABEL).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0);
         let samples = super::targets::samples_of(stream, &mark.id(), recent);
         let complete = (samples.values.last()? * 1_000.0) as i64;
         (!mark.has_ended() && is_current(&samples.timestamps, now) && now.saturating_sub(complete) >= WAITING_AFTER)
             .then(|| SenderInfo {
                 name: format!("ruler@{:08x}", labels.hash64() as u32),
                 labels,
-                backlog_after: Some(complete),
+                other_labels: vec![alerts],
+                backlog_after: Some(complete.saturating_sub(offset.clamp(0, MAX_OFFSET))),
                 ..SenderInfo::default()
             })
     };

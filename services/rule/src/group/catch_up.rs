@@ -131,6 +131,7 @@ impl RuleRun {
             && answers[0].as_ref().is_ok_and(|answer| answer.missing.is_empty())
         {
             let returned = inputs::affected(self.entry(scope), &cause.missing_inputs).patterns().to_vec();
+            self.note_silences(&Gap::new(cause.since, cause.since, returned.iter().cloned().collect()));
             Box::pin(self.correct_early_results(scope, cause.since, returned)).await;
             Box::pin(self.recheck_ends_until(scope, cause.since, cause.since)).await;
         }

@@ -72,7 +72,7 @@ pub(super) fn unchecked_times(scope: &Scope, number: usize, last: i64) -> Vec<i6
         let own = TimeRange::new(times.mint + group.query_offset, times.maxt + shift_of_end);
         own.overlaps(recent).then(|| own.intersect(recent))
     };
-    let can_be_early = || group.query_offset < NOTICED_WITHIN || Rules::behind(scope, number).reads_other_ruler;
+    let can_be_early = || group.query_offset < NOTICED_WITHIN || Rules::behind(scope, number).may_need_other_ruler();
     let early = early.into_iter().filter(|_| can_be_early()).filter_map(|times| own(times, group.query_offset));
     let late = late.and_then(|times| own(times, group.query_offset.min(NOTICED_WITHIN)));
     early.chain(late).for_each(|times| corrections.add_unchecked(times));

@@ -49,7 +49,7 @@ impl RuleRun {
     pub(super) fn unnoticed_for(&self, scope: &Scope, missing: &Pattern) -> i64 {
         match &*missing.source {
             _ if scope.group().strategy == Strategy::Warn => 0,
-            RESULTS if Rules::behind(scope, self.number).reads_other_ruler => NOTICED_WITHIN,
+            RESULTS if Rules::behind(scope, self.number).may_need_other_ruler() => NOTICED_WITHIN,
             source if source.starts_with(SenderInfo::COMPONENT) => (NOTICED_WITHIN - scope.group().query_offset).max(0),
             _ => 0,
         }

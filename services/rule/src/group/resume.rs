@@ -12,6 +12,7 @@ use crate::status::Health;
 use crate::status::gaps::Gap;
 use farview_model::{Labels, TimeRange};
 use farview_rules::{AffectedResults, Rule, RuleState, Saved, Unknown};
+use farview_storeapi::corrections::OFFSET_LABEL;
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -249,16 +250,18 @@ impl RuleRun {
         let group = scope.group();
         let name = &self.state.rule().name;
         let entry = self.entry(scope);
+        // Receivers announce these marks of a ruler with remote write as a backlog.
+        let is_announced = scope.shared.history.recent.is_none();
+        let is_waiting = is_announced && self.is_stalled();
         let behind = self
             .cursor()
-            .filter(|cursor| *cursor < latest)
+            .filter(|cursor| *cursor < latest || is_waiting)
             .map(|cursor| (progress_labels(&group.id, name), Some(cursor)));
         // A group is often slow just before its process dies. One that is always slow must not leave more than a query to the next process.
         let recent = latest.saturating_sub(group.schedule.interval.saturating_mul(MAX_STEPS));
         let gaps = self.gaps.iter().filter(|gap| !gap.is_skipped || gap.last >= recent).flat_map(|gap| {
             let before = Some(group.schedule.previous(if gap.is_skipped { gap.first.max(recent) } else { gap.first }));
-            // Receivers announce the other marks of a ruler with remote write as a backlog.
-            let is_labelled = gap.is_skipped && scope.shared.history.recent.is_none();
+            let is_labelled = gap.is_skipped && is_announced;
             let skipped =
                 Labels::from_pairs(is_labelled.then_some((farview_storeapi::SenderInfo::SKIPPED_LABEL, "true")));
             gap.affected
@@ -266,7 +269,10 @@ impl RuleRun {
                 .iter()
                 .map(move |pattern| (gap_labels(&group.id, entry, pattern).with(&skipped), before))
         });
-        let mut marks: Vec<_> = behind.into_iter().chain(gaps).collect();
+        let offset = (is_announced && group.query_offset > 0).then(|| (OFFSET_LABEL, group.query_offset.to_string()));
+        let offset = Labels::from_pairs(offset);
+        let mut marks =
+            Vec::from_iter(behind.into_iter().chain(gaps).map(|(labels, time)| (labels.with(&offset), time)));
         let names = self.state.alerts().filter_map(|alert| alert.labels.get("alertname"));
         let mut former_names: HashSet<_> = names.filter(|former| former != name).collect();
         // It has no gap for the alerts of a silent agent, and the next process may have renamed it.

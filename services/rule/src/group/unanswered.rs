@@ -19,7 +19,7 @@ use crate::book::{RuleEntry, reachable, selector_text};
 use crate::client::{Query, seconds};
 use farview_model::rules::AlertState;
 use farview_model::{Labels, Matcher, TimeRange};
-use farview_rules::{AffectedResults, Alert, Pattern, RuleState, Strategy};
+use farview_rules::{ALERTS, AffectedResults, Alert, Pattern, RuleState, Strategy};
 use farview_storeapi::SenderInfo;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -129,7 +129,7 @@ pub(super) async fn keep(
 pub(super) struct Rules<'a> {
     all: Vec<&'a RuleEntry>,
     /// Whether they read recorded series of another ruler, which may be derived from any series in any way.
-    pub(super) reads_other_ruler: bool,
+    reads_other_ruler: bool,
 }
 
 impl<'a> Rules<'a> {
@@ -154,6 +154,12 @@ impl<'a> Rules<'a> {
     pub(super) fn may_lag(&self, scope: &Scope) -> bool {
         let offset = |entry: &&RuleEntry| scope.board.book.groups[entry.group].query_offset;
         self.reads_other_ruler || self.all.iter().map(offset).max() > Some(scope.group().query_offset)
+    }
+
+    /// Returns whether the outage of another ruler can change their results.
+    pub(super) fn may_need_other_ruler(&self) -> bool {
+        let mut selectors = self.all.iter().flat_map(|entry| &entry.selectors);
+        self.reads_other_ruler || selectors.any(|one| one.metric.as_deref().is_none_or(|metric| metric == ALERTS))
     }
 
     fn keeps(&self, label: &str) -> bool {
