@@ -80,9 +80,12 @@ fn by_preference(a: &List<'_>, b: &List<'_>) -> Ordering {
     key(a).cmp(&key(b)).then_with(|| a.source.cmp(&b.source)).then_with(|| a.schedule.cmp(&b.schedule))
 }
 
+/// The default interval of scrapes and rules, in ms.
+const DEFAULT_INTERVAL: i64 = 60_000;
+
 /// Returns the shortest known sample interval of all lists, in ms.
 pub(super) fn shortest_interval(lists: &[List<'_>]) -> i64 {
     let known = lists.iter().filter_map(|list| list.interval).min();
-    // Without a known interval, no distance counts as a gap.
-    known.unwrap_or(i64::MAX / 4)
+    // Several chunks show the interval by their distances. Single samples would hide each other, however far apart they are.
+    known.unwrap_or(if lists.iter().all(|list| list.chunks.len() <= 1) { DEFAULT_INTERVAL } else { i64::MAX / 4 })
 }

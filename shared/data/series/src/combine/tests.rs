@@ -685,6 +685,14 @@ fn a_source_with_one_sample_hides_no_later_ones() {
 }
 
 #[test]
+fn single_samples_of_replicas_are_different_scrapes_if_they_are_a_minute_apart() {
+    for (later, expected) in [(120, vec![100]), (160, vec![100, 160]), (900, vec![100, 900])] {
+        let pair = [("a", vec![(100, 1.0)]), ("b", vec![(later, 2.0)])];
+        assert_eq!(read_and_stored(&pair), [expected.clone(), expected]);
+    }
+}
+
+#[test]
 fn an_irregular_sample_just_after_a_takeover_is_kept() {
     let all = scrapes(0, &[]);
     let later = Vec::from_iter(all[50..].iter().map(|(t, value)| (t - 8, *value)));
