@@ -142,6 +142,18 @@ fn hand_over(ended: &BTreeMap<Arc<str>, Outage>, current: &mut BTreeMap<Arc<str>
     }
 }
 
+/// Lets the waiting time of an outage go on across a restart of the query service. That hides the source, and then knows only its address.
+fn continue_waiting(ended: &BTreeMap<Arc<str>, Outage>, current: &mut BTreeMap<Arc<str>, Outage>) {
+    let is_unidentified = |source: &str| source == QUERY_SERVICE || source.starts_with("endpoint ");
+    for (from, before) in ended.iter().filter(|(_, before)| before.sent_at.is_none()) {
+        for (to, outage) in current.iter_mut().filter(|(to, _)| ![RESULTS, MISSED].contains(&&***to)) {
+            if is_unidentified(from) || is_unidentified(to) {
+                outage.since = outage.since.min(before.since);
+            }
+        }
+    }
+}
+
 impl Outage {
     /// Continues the state of the last check. Its alert inhibits others, so it ends if the senders do not catch up for the time `patience`.
     /// Times are in ms.
@@ -244,6 +256,7 @@ impl MissingSources {
                 }
             }
             hand_over(&known, &mut current);
+            continue_waiting(&known, &mut current);
             known.retain(|_, ended| ended.sent_at.is_some());
             let hidden = Vec::from_iter(known.extract_if(.., |source, _| is_hidden(source, &current)));
             current.extend(hidden);
@@ -367,6 +380,20 @@ mod tests {
             ["sender {cluster=\"west\"}", "sidecar {cluster=\"east\"}"].map(|source| is_hidden(source, &current))
         };
         assert_eq!([QUERY_SERVICE, "receive", BUCKET].map(hidden), [[true, true], [true, false], [false, false]]);
+    }
+
+    #[test]
+    fn the_waiting_time_goes_on_across_a_restart_of_the_query_service() {
+        let since = |from: &str, to: &str| {
+            let ended = BTreeMap::from([(from.into(), Outage { since: 1, ..Outage::default() })]);
+            let mut current = BTreeMap::from([(to.into(), Outage { since: 2, ..Outage::default() })]);
+            continue_waiting(&ended, &mut current);
+            current[to].since
+        };
+        for (from, to) in [("receive", QUERY_SERVICE), (QUERY_SERVICE, "receive"), ("receive", "endpoint a:1")] {
+            assert_eq!(since(from, to), 1, "{from} to {to}");
+        }
+        assert_eq!([since("receive", "store"), since(QUERY_SERVICE, RESULTS)], [2, 2]);
     }
 
     #[test]
