@@ -277,6 +277,10 @@ impl GroupRun {
             while self.fill().await {
                 self.starved = 0;
             }
+            // The rules of other rulers wait until the progress has no gaps.
+            if self.scope.shared.history.writes_own_series() {
+                self.write_progress();
+            }
         }
     }
 
