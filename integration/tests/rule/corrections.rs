@@ -29,6 +29,9 @@ async fn remote_ruler(dir: &Path, rules: &str, url: &str, query: SocketAddr, inb
     start(dir, "rule", addresses(), &flags).await
 }
 
+/// A query that has a result when such a ruler has named its rules, and has written its heartbeat.
+const IS_ANNOUNCED: &str = "farview_rule_heartbeat and on (farview_writer) farview_rule_corrected_timestamp_seconds";
+
 async fn query_service(dir: &Path, own: (SocketAddr, SocketAddr), endpoints: &[&Farview]) -> Farview {
     let mut flags = Vec::from_iter(endpoints.iter().map(|one| format!("--endpoint={}", one.grpc)));
     flags.push("--query.replica-label=replica".to_owned());
@@ -168,7 +171,7 @@ async fn an_alert_gets_the_incident_that_a_ruler_with_remote_write_records_after
         let alerts = ruler(dir, ("alerts", "ruler"), rules, of_query.0, &inbox).await;
         let endpoints = Vec::from_iter([&receiver, &alerts].into_iter().chain(is_endpoint.then_some(&recorder)));
         let query = query_service(dir, of_query, &endpoints).await;
-        let is_known = if is_endpoint { "failures" } else { "failures and on () farview_rule_heartbeat" };
+        let is_known = if is_endpoint { "failures" } else { &format!("failures and on () ({IS_ANNOUNCED})") };
         query
             .until(is_known, &[], "results", |answer| answer.is_complete() && answer.vector().len() == 1)
             .await
@@ -212,7 +215,7 @@ async fn what_rules_have_read_before_the_outage_of_another_ruler_was_known_is_co
         let reader = ruler(dir, ("reader", "ruler"), &rules, of_query.0, &inbox).await;
         let query = query_service(dir, of_query, &[&receiver, &reader]).await;
         let is_running = |answer: &Answer| answer.is_complete() && answer.vector().len() == 1;
-        query.until("age and on () farview_rule_heartbeat", &[], "results", is_running).await.unwrap();
+        query.until(&format!("age and on () ({IS_ANNOUNCED})"), &[], "results", is_running).await.unwrap();
         let stopped = if is_killed { &mut recorder } else { &mut own_query };
         stopped.kill().await.unwrap();
         let began = now() - offset + 1_000;
@@ -270,7 +273,7 @@ async fn only_a_ruler_with_the_same_labels_ends_the_warning_about_a_stopped_one(
     let mut stopped = remote_ruler(dir, RULES, &url, of_query.0, &inbox).await;
     let mut other = ruler(dir, ("other", "ruler"), RULES, of_query.0, &inbox).await;
     let mut query = query_service(dir, of_query, &[&receiver, &other]).await;
-    query.until("farview_rule_heartbeat", &[], "a heartbeat", |answer| !answer.vector().is_empty()).await.unwrap();
+    query.until(IS_ANNOUNCED, &[], "a heartbeat", |answer| !answer.vector().is_empty()).await.unwrap();
     for one in [&mut stopped, &mut other] {
         one.kill().await.unwrap();
     }
