@@ -278,7 +278,7 @@ impl GroupRun {
                 self.starved = 0;
             }
             // The rules of other rulers wait until the progress has no gaps.
-            if self.scope.shared.history.writes_own_series() {
+            if self.scope.shared.history.writes_own_series() && self.rules.iter().all(|rule| rule.gaps.is_empty()) {
                 self.write_progress();
             }
         }

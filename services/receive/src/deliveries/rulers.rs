@@ -10,7 +10,7 @@ use farview_storeapi::{SenderInfo, corrections};
 use std::collections::BTreeMap;
 
 const PROGRESS: &str = "farview_rule_evaluated_timestamp_seconds";
-/// Maximum age of the progress of a ruler that still runs, in ms.
+/// Maximum age of the last series in which a running ruler names its rules, in ms.
 const MAX_AGE: i64 = 5 * 60_000;
 /// Time after which results that wait are announced, in ms.
 const WAITING_AFTER: i64 = 20_000;
@@ -20,28 +20,32 @@ const MAX_OFFSET: i64 = 24 * 3_600_000;
 const DEFAULT_INTERVAL: i64 = 60_000;
 
 /// Returns whether a ruler still writes a series with these times. One whose successor has another replica label does not end its series.
-fn is_current(times: &[i64], now: i64) -> bool {
-    let interval = times.array_windows().map(|[first, second]| second - first).max().unwrap_or(DEFAULT_INTERVAL);
-    times.last().is_some_and(|last| now - last <= 2 * interval + WAITING_AFTER)
+/// Earlier versions do not name their `interval`, which is in ms.
+fn is_current(times: &[i64], interval: Option<i64>, now: i64) -> bool {
+    let longest = || times.array_windows().map(|[first, second]| second - first).max();
+    let interval = interval.or_else(longest).unwrap_or(DEFAULT_INTERVAL);
+    times.last().is_some_and(|last| (now - last - WAITING_AFTER) / 2 <= interval)
 }
 
 /// Returns the results that wait, as senders with a backlog.
 pub(super) fn waiting_results(stream: &Stream, slots: Slots, now: i64) -> Vec<SenderInfo> {
-    let recent = TimeRange::new(now - MAX_AGE, i64::MAX);
     let pairs = [(METRIC_NAME, PROGRESS), (SenderInfo::SKIPPED_LABEL, ""), (corrections::FORMER_LABEL, "")];
-    let marks = stream.select(&pairs.map(|(name, value)| Matcher::equal(name, value)), recent, slots);
+    let marks = stream.select(&pairs.map(|(name, value)| Matcher::equal(name, value)), TimeRange::ALL, slots);
     let describe = |mark: SeriesRef<'_>| {
         // Other series about the progress have a remark in parentheses.
-        let name = mark.get("rule").filter(|name| !name.ends_with(')'))?;
+        let name = mark.get("rule").filter(|name| !name.ends_with(')') && !mark.has_ended())?;
         let metric = Labels::from_pairs([(METRIC_NAME, name)]);
         let affected = mark.get("missing_labels").and_then(take_labels).unwrap_or_default().0;
         let labels = affected.with(stream.external()).with(&metric);
         // The mark does not tell the kind of its rule.
         let alerts = labels.with(&Labels::from_pairs([(METRIC_NAME, "ALERTS"), ("alertname", name)]));
-        let offset = mark.get(corrections::OFFSET_LABEL).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0);
+        let millis = |label| mark.get(label).and_then(|text| text.parse::<i64>().ok());
+        let offset = millis(corrections::OFFSET_LABEL).unwrap_or(0);
+        let recent = TimeRange::new(mark.range().maxt.saturating_sub(MAX_AGE), i64::MAX);
         let samples = super::targets::samples_of(stream, &mark.id(), recent);
         let complete = (samples.values.last()? * 1_000.0) as i64;
-        (!mark.has_ended() && is_current(&samples.timestamps, now) && now.saturating_sub(complete) >= WAITING_AFTER)
+        (is_current(&samples.timestamps, millis(corrections::INTERVAL_LABEL), now)
+            && now.saturating_sub(complete) >= WAITING_AFTER)
             .then(|| SenderInfo {
                 name: format!("ruler@{:08x}", labels.hash64() as u32),
                 labels,
@@ -123,7 +127,8 @@ mod tests {
 
     #[test]
     fn the_progress_of_a_ruler_that_has_missed_two_evaluations_is_outdated() {
-        assert_eq!([65_000, 66_000].map(|now| is_current(&[0, 15_000], now)), [true, false]);
-        assert!(is_current(&[0], 120_000));
+        assert_eq!([65_000, 66_000].map(|now| is_current(&[0, 15_000], None, now)), [true, false]);
+        assert!(is_current(&[0], None, 120_000));
+        assert_eq!([620_000, 621_000].map(|now| is_current(&[0], Some(300_000), now)), [true, false]);
     }
 }

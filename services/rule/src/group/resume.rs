@@ -12,7 +12,7 @@ use crate::status::Health;
 use crate::status::gaps::Gap;
 use farview_model::{Labels, TimeRange};
 use farview_rules::{AffectedResults, Rule, RuleState, Saved, Unknown};
-use farview_storeapi::corrections::OFFSET_LABEL;
+use farview_storeapi::corrections::{INTERVAL_LABEL, OFFSET_LABEL};
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -269,10 +269,11 @@ impl RuleRun {
                 .iter()
                 .map(move |pattern| (gap_labels(&group.id, entry, pattern).with(&skipped), before))
         });
-        let offset = (is_announced && group.query_offset > 0).then(|| (OFFSET_LABEL, group.query_offset.to_string()));
-        let offset = Labels::from_pairs(offset);
+        let timing = [(OFFSET_LABEL, group.query_offset), (INTERVAL_LABEL, group.schedule.interval)];
+        let timing = timing.into_iter().filter(|(_, millis)| is_announced && *millis > 0);
+        let timing = Labels::from_pairs(timing.map(|(name, millis)| (name, millis.to_string())));
         let mut marks =
-            Vec::from_iter(behind.into_iter().chain(gaps).map(|(labels, time)| (labels.with(&offset), time)));
+            Vec::from_iter(behind.into_iter().chain(gaps).map(|(labels, time)| (labels.with(&timing), time)));
         let names = self.state.alerts().filter_map(|alert| alert.labels.get("alertname"));
         let mut former_names: HashSet<_> = names.filter(|former| former != name).collect();
         // It has no gap for the alerts of a silent agent, and the next process may have renamed it.

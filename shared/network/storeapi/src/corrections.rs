@@ -33,6 +33,8 @@ pub const EARLY_LABELS: [&str; 3] = ["missing_labels", "farview_from", "farview_
 
 /// The label of the series about the progress of rules with their `query_offset`, in ms.
 pub const OFFSET_LABEL: &str = "query_offset_ms";
+/// The label of such a series with the interval of the rules, in ms.
+pub const INTERVAL_LABEL: &str = "interval_ms";
 /// The label of such a series with the name that the alerts of a rule still have. It tells of no missing results.
 pub const FORMER_LABEL: &str = "former_rule";
 
