@@ -685,10 +685,18 @@ fn a_source_with_one_sample_hides_no_later_ones() {
 }
 
 #[test]
-fn single_samples_of_replicas_are_different_scrapes_if_they_are_a_minute_apart() {
-    for (later, expected) in [(120, vec![100]), (160, vec![100, 160]), (900, vec![100, 900])] {
+fn single_samples_of_replicas_are_one_scrape_unless_they_are_whole_intervals_of_a_rule_apart() {
+    let scrapes = [120, 157, 247, 900].map(|later| (later, vec![100]));
+    let evaluations = [130, 160, 400, 880].map(|later| (later, vec![100, later]));
+    for (later, expected) in scrapes.into_iter().chain(evaluations) {
         let pair = [("a", vec![(100, 1.0)]), ("b", vec![(later, 2.0)])];
         assert_eq!(read_and_stored(&pair), [expected.clone(), expected]);
+    }
+    let rollout = [("a", 100), ("b", 100), ("c", 160), ("d", 160)].map(|(name, t)| (name, vec![(t, t as f64)]));
+    assert_eq!(read_and_stored(&rollout), [[100, 160], [100, 160]]);
+    let slow = |first: i64| Vec::from_iter((0..3).map(|scrape| (first + scrape * 240, 1.0)));
+    for times in read_and_stored(&[("a", slow(280)), ("b", slow(400))]) {
+        assert_eq!(times, [280, 520, 760]);
     }
 }
 
