@@ -46,7 +46,7 @@ pub struct Samples {
     /// The windows of downsampled data in the time that was read, sorted by time. The last one can end after that time, and then has
     /// no sample. Samples without a window are raw.
     pub windows: Vec<Window>,
-    /// Whether the samples of receivers that take turns were united. Two servers with a receiver each can have the same scrape times.
+    /// Whether the samples of several sources were all used, although two servers may have scraped them. Receivers that take turns have such times.
     pub may_have_two_servers: bool,
     /// See [`Samples::spare_histogram`].
     pub spare: Spare,
@@ -79,8 +79,8 @@ impl Samples {
     pub fn two_servers_info(func: &str) -> Option<String> {
         matches!(func, "sum_over_time" | "count_over_time").then(|| {
             format!(
-                "{func} counts the samples of receivers that take turns as those of one sender; if two servers write this series, \
-                 it counts twice, and they need a replica label"
+                "{func} counts twice if two servers have scraped this series: either they look like receivers that take turns and need \
+                 a replica label, or the range has too few samples to show the scrape interval"
             )
         })
     }

@@ -14,6 +14,7 @@
 
 mod columns;
 mod copies;
+mod few_samples;
 pub(crate) mod fill;
 pub(crate) mod lane;
 pub(crate) mod list;

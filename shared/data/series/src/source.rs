@@ -50,6 +50,11 @@ impl Source {
         name.starts_with("receive")
             || !name.starts_with("prometheus") && (value.contains("receive") || value.contains("ingest"))
     }
+
+    /// Reports whether a replica label is that of a ruler. Its value is usually the name of the pod.
+    pub fn is_ruler_label(name: &str, value: &str) -> bool {
+        name.contains("rule") || !name.starts_with("prometheus") && value.contains("rule")
+    }
 }
 
 impl PartialOrd for Source {

@@ -54,7 +54,7 @@ fn chunks(world: &World, source: impl Fn(usize) -> Option<Arc<Source>>) -> Vec<A
 
 /// Combines the chunks of all replicas as in a block, and returns them as chunks of a single source.
 fn stored(chunks: &[AggrChunk]) -> Vec<AggrChunk> {
-    let stored = combine_replicas(chunks, DedupFunc::Fill).unwrap().chunks;
+    let stored = combine_replicas(chunks, DedupFunc::Fill, TimeRange::ALL).unwrap().chunks;
     assert!(stored.is_sorted_by(|a, b| a.maxt < b.mint) && stored.iter().all(|chunk| chunk.source.is_none()));
     let known = World::source(0, "");
     stored.into_iter().map(|chunk| AggrChunk { source: Some(Arc::clone(&known)), ..chunk }).collect()

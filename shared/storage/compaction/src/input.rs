@@ -27,6 +27,7 @@ pub(crate) struct Opened {
     external: Labels,
     is_of_thanos_receiver: bool,
     resolution: i64,
+    range: TimeRange,
     tombstones: Tombstones,
 }
 
@@ -57,7 +58,8 @@ impl Opened {
         let external = input.meta.external_labels().labels().clone();
         let is_of_thanos_receiver = farview_block::inventory::provenance::is_of_thanos_receiver(&input.meta);
         let resolution = input.meta.resolution();
-        Ok(Self { files, toc, replica: input.replica, external, is_of_thanos_receiver, resolution, tombstones })
+        let range = input.meta.range();
+        Ok(Self { files, toc, replica: input.replica, external, is_of_thanos_receiver, resolution, range, tombstones })
     }
 
     /// Starts reading symbols, series and chunks. Chunks are read in windows of `window` bytes.
@@ -75,6 +77,7 @@ impl Opened {
             external: self.external.clone(),
             is_of_thanos_receiver: self.is_of_thanos_receiver,
             resolution: self.resolution,
+            range: self.range,
             index,
             at: series.start,
             end: series.end,
@@ -149,6 +152,7 @@ pub(crate) struct BlockReader {
     pub(crate) is_of_thanos_receiver: bool,
     /// Resolution of the block, in ms.
     pub(crate) resolution: i64,
+    pub(crate) range: TimeRange,
     pub(crate) index: FileReader,
     /// Offset of the symbols.
     pub(crate) symbols_at: u64,

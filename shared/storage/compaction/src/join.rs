@@ -13,6 +13,8 @@ use std::sync::Arc;
 pub(crate) struct Joiner {
     overlap: Overlap,
     blocks: Vec<BlockId>,
+    /// The time that the blocks cover.
+    range: TimeRange,
     /// The replica of each input.
     sources: Vec<Arc<Source>>,
 }
@@ -33,11 +35,11 @@ impl Joiner {
                 inputs.iter().zip(&senders).filter(|(other, own)| *own == sender && other.external != *sender);
             let number = receivers.map(|(other, _)| other.replica).min().unwrap_or(input.replica);
             // The number must not look like the label of another sender if this input only lacks the label of a receiver.
-            let lacks_label = |(other, own): (&BlockReader, &Labels)| {
-                other.is_of_thanos_receiver && own.len() > sender.len() && own.includes(sender)
-            };
-            let name = if inputs.iter().zip(&senders).any(lacks_label) { "unlabelled" } else { "replica" };
-            let number = (name, format!("{number:020}"));
+            let lacks_label = senders.iter().any(|other| other.len() > sender.len() && other.includes(sender));
+            let name = if lacks_label { "unlabelled" } else { "replica" };
+            let differs = |(name, value): &(&str, &str)| senders.iter().any(|other| other.get(name) != Some(value));
+            let is_ruler = sender.iter().filter(differs).any(|(name, value)| Source::is_ruler_label(name, value));
+            let number = (name, format!("{number:020}{}", if is_ruler { " ruler" } else { "" }));
             let receiver = (input.external != *sender).then(|| ("through", format!("receiver {:020}", input.replica)));
             // Only sources with different numbers of labels can be shares of one series, as those of receivers are.
             let further = (Some(sender.len()) > fewest_labels).then(|| ("with_more_labels", "true".to_owned()));
@@ -50,6 +52,7 @@ impl Joiner {
         Self {
             overlap: if is_pushed && overlap == Overlap::Penalty { Overlap::Fill } else { overlap },
             blocks: inputs.iter().map(|input| input.block).collect(),
+            range: inputs.iter().map(|input| input.range).fold(TimeRange::EMPTY, TimeRange::union),
             sources: inputs.iter().zip(&senders).map(source).collect(),
         }
     }
@@ -97,7 +100,7 @@ impl Joiner {
         if func == DedupFunc::Chain && overlap.is_none() || pieces.iter().any(InputChunk::is_downsampled) {
             return Ok(false);
         }
-        let joined = self.open(pieces).and_then(|chunks| combine_replicas(&chunks, func));
+        let joined = self.open(pieces).and_then(|chunks| combine_replicas(&chunks, func, self.range));
         let joined = joined.map_err(|error| self.culprit(pieces, &error.to_string()))?;
         pieces.clear();
         pieces.extend(joined.chunks.into_iter().map(|chunk| InputChunk::new(chunk, 0)));

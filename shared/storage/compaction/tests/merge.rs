@@ -317,3 +317,38 @@ async fn all_samples_of_receivers_are_kept_but_not_those_of_two_servers() {
         }
     }
 }
+
+/// Returns the times of a series that was merged from two blocks with these values of an external label. All times are in ms since [`START`].
+async fn merged_times(label: &str, block: std::ops::Range<i64>, replicas: [Vec<i64>; 2]) -> Vec<i64> {
+    let folder = tempfile::tempdir().unwrap();
+    let inputs = [0, 1].map(|replica| {
+        let mut all = Samples::default();
+        replicas[replica].iter().for_each(|time| all.push(START + time, 1.0));
+        let series = [(labels(0), AggrChunk::pack(&all).unwrap())].into();
+        let mut meta = BlockMeta::clone(&common::write(folder.path(), &series));
+        meta.min_time = START + block.start;
+        meta.max_time = START + block.end;
+        let external = [(label.to_owned(), replica.to_string())];
+        meta.thanos = Some(ThanosMeta { labels: external.into_iter().collect(), ..meta.thanos.unwrap_or_default() });
+        input(&Arc::new(meta), replica)
+    });
+    let options = Options { overlap: Overlap::Fill, ..Options::default() };
+    let found = merged(folder.path(), inputs.to_vec(), &options).await.unwrap();
+    samples(&found[&labels(0)]).timestamps.iter().map(|time| time - START).collect()
+}
+
+#[tokio::test]
+async fn the_second_replica_adds_no_sample_at_the_ends_of_a_block() {
+    let scrapes = |offset: i64| Vec::from_iter((0..480).map(|step| step * STEP + offset));
+    for (first, second) in [(1_000, 14_000), (14_000, 1_000)] {
+        let found = merged_times("prometheus_replica", 0..480 * STEP, [scrapes(first), scrapes(second)]).await;
+        assert_eq!(found, scrapes(first));
+    }
+}
+
+#[tokio::test]
+async fn single_samples_are_all_kept_if_they_are_of_rulers() {
+    for (label, expected) in [("rule_replica", &[60_000, 70_000][..]), ("prometheus_replica", &[60_000])] {
+        assert_eq!(merged_times(label, 0..480 * STEP, [vec![60_000], vec![70_000]]).await, expected, "{label}");
+    }
+}

@@ -1,8 +1,11 @@
 //! Chooses the samples of the first source, and fills its gaps with samples of the next ones.
 
+use super::columns::is_stale_marker;
 use super::lane::{Lane, Position, between_scrapes, due_after, is_edge_gap};
+use super::nearby::is_gap;
 use farview_model::TimeRange;
 use farview_tsdb::ChunkError;
+use smallvec::SmallVec;
 use std::ops::Range;
 
 /// Consecutive samples of one source.
@@ -112,10 +115,9 @@ impl Filling<'_, '_> {
         markers: &[Position],
         window: Window,
     ) -> Result<(), ChunkError> {
-        let near = match last.or(next) {
-            Some(position) => self.interval(number, position)? / 2,
-            None => 0,
-        };
+        let interval = last.or(next).map(|position| self.interval(number, position)).transpose()?.unwrap_or_default();
+        let near = interval / 2;
+        let earlier_runs = self.runs.len();
         let lane = &mut self.lanes[number];
         let time = |position: Position| lane.columns.time(position.at);
         let last = last.map(time);
@@ -123,7 +125,7 @@ impl Filling<'_, '_> {
         let markers: Vec<(Position, i64)> = markers.iter().map(|position| (*position, time(*position))).collect();
         let mut from = window.from.max(last.map_or(self.range.mint, |last| last.saturating_add(near + 1)));
         let to = window.to.min(next.map_or(i64::MAX, |next| next.saturating_sub(near + 1)));
-        for (position, t) in markers {
+        for &(position, t) in &markers {
             if t < window.from || t > window.to {
                 continue;
             }
@@ -135,7 +137,65 @@ impl Filling<'_, '_> {
                 from = from.max(t + 1);
             }
         }
-        self.fill(number + 1, Window { from, to })
+        self.fill(number + 1, Window { from, to })?;
+        // Each further source would shorten the series by up to another interval.
+        if number > 0 {
+            return Ok(());
+        }
+        if let Some((last, (_, marker))) = last.zip(markers.first()) {
+            self.remove_last_scrape(earlier_runs, last.saturating_add(interval).min(*marker));
+        }
+        next.map_or(Ok(()), |next| self.remove_first_scrape(earlier_runs, next, interval))
+    }
+
+    /// Returns the time of each sample of the runs from `first` on, and whether it is a stale marker.
+    fn chosen(&self, first: usize) -> impl DoubleEndedIterator<Item = (i64, bool)> {
+        self.runs[first..].iter().flat_map(|run| {
+            let columns = &self.lanes[run.lane].columns;
+            run.range.clone().map(|at| (columns.time(at), is_stale_marker(columns.value(at))))
+        })
+    }
+
+    /// Removes the first sample of the runs from `first` on if the series ends with it, before the next scrape of the preferred source is `due`.
+    ///
+    /// That source has then missed no scrape, and the series would have one sample more than any replica.
+    fn remove_last_scrape(&mut self, first: usize, due: i64) {
+        let chosen = SmallVec::<[_; 2]>::from_iter(self.chosen(first).take(2));
+        if matches!(chosen[..], [(t, false), (_, true)] if t < due) {
+            self.runs[first].range.start += 1;
+            if self.runs[first].range.is_empty() {
+                self.runs.remove(first);
+            }
+        }
+    }
+
+    /// Removes the last sample of the runs from `first` on if the series begins with it, and the preferred source has it at `next`, before
+    /// the second scrape of the other one.
+    fn remove_first_scrape(&mut self, first: usize, next: i64, interval: i64) -> Result<(), ChunkError> {
+        let Some((t, false)) = self.chosen(first).next_back() else { return Ok(()) };
+        let begins = match self.chosen(0).nth_back(1) {
+            Some((_, is_marker)) => is_marker,
+            None => is_edge_gap(t.saturating_sub(self.range.mint), interval),
+        };
+        if !begins || next > self.range.maxt {
+            return Ok(());
+        }
+        for lane in &mut self.lanes[1..] {
+            // The sample also stands for the scrapes of further sources. One of these may show that the preferred source has missed one.
+            let earlier = lane.before(next.saturating_sub(interval))?;
+            if earlier.is_some_and(|earlier| !is_gap(t - lane.columns.time(earlier.at), interval)) {
+                return Ok(());
+            }
+        }
+        let last = self.runs.len() - 1;
+        let lane = &mut self.lanes[self.runs[last].lane];
+        if lane.slices(t + 1, next)?.is_empty()
+            && !lane.slices(next, t.saturating_add(interval).saturating_add(interval / 20))?.is_empty()
+        {
+            self.runs[last].range.end -= 1;
+            self.runs.pop_if(|run| run.range.is_empty());
+        }
+        Ok(())
     }
 
     /// Returns the scrape interval at a sample of source `number`, in ms. For a source with few samples, it is that of the next source at
@@ -181,7 +241,7 @@ impl Filling<'_, '_> {
         let lane = &mut self.lanes[run.lane];
         let at = run.range.end - 1;
         let last = lane.columns.time(at);
-        if super::columns::is_stale_marker(lane.columns.value(at)) {
+        if is_stale_marker(lane.columns.value(at)) {
             return Ok(false);
         }
         let Some(position) = lane.before(last.saturating_add(1))? else { return Ok(false) };

@@ -2,7 +2,7 @@
 
 use super::lane::interval_of;
 use super::list::List;
-use super::{receivers, shares, unknown};
+use super::{few_samples, receivers, shares, unknown};
 use crate::{AggrChunk, ChunkData};
 use smallvec::SmallVec;
 use std::cmp::Ordering;
@@ -36,6 +36,7 @@ pub(crate) fn lists<'a>(chunks: impl Iterator<Item = &'a AggrChunk>) -> SmallVec
         shares::limit_intervals(&mut lists);
         shares::unite(&mut lists);
         sort(&mut lists);
+        lists[0].may_have_two_servers |= few_samples::are_far_apart(&lists);
     }
     lists
 }
@@ -80,24 +81,8 @@ fn by_preference(a: &List<'_>, b: &List<'_>) -> Ordering {
     key(a).cmp(&key(b)).then_with(|| a.source.cmp(&b.source)).then_with(|| a.schedule.cmp(&b.schedule))
 }
 
-/// The usual intervals of rules are multiples of this one, in ms.
-const RULE_INTERVAL: i64 = 30_000;
-
-/// Returns the shortest known sample interval of all lists, in ms. It is very long if there are too few samples.
+/// Returns the shortest sample interval of all lists, in ms. It is very long if nothing shows it.
 pub(super) fn shortest_interval(lists: &[List<'_>]) -> i64 {
     let known = lists.iter().filter_map(|list| list.interval).min();
-    known.unwrap_or_else(|| if are_single_evaluations(lists) { RULE_INTERVAL } else { i64::MAX / 4 })
-}
-
-/// Returns whether each list has one sample, or copies of it, and these are results of a rule.
-///
-/// Single samples show no interval. Those of two servers are one scrape, however far apart they are, because a sidecar removes the
-/// samples outside of the query's range. But replicas of a ruler evaluate at the same times, to the millisecond. Their results are
-/// therefore whole intervals apart, which the scrapes of two servers almost never are.
-fn are_single_evaluations(lists: &[List<'_>]) -> bool {
-    let is_single =
-        |list: &List<'_>| list.chunks.iter().all(|chunk| [chunk.mint, chunk.maxt] == [list.chunks[0].mint; 2]);
-    let mut phases = lists.iter().flat_map(|list| &list.chunks).map(|chunk| chunk.mint.rem_euclid(RULE_INTERVAL));
-    let first = phases.next();
-    lists.iter().all(is_single) && phases.all(|phase| Some(phase) == first)
+    known.unwrap_or_else(|| few_samples::interval(lists))
 }

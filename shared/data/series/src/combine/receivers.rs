@@ -6,7 +6,7 @@
 //! For example, `{receive_replica="0", replica="a"}` and `{replica="a"}` become one source, and `{replica="b"}` stays its replica.
 //!
 //! The invariant: sources stay apart if they have the scrape times of two servers, each of which may write to its own receiver. Where
-//! these times also fit receivers that take turns, the sources are united, and the result says so.
+//! these times also fit receivers that take turns or late samples, the sources are united, and the result says so.
 
 use super::lane::median_distance;
 use super::list::List;
@@ -19,6 +19,8 @@ use smallvec::SmallVec;
 const MAX_COMPARED: usize = 16;
 /// Deviation of scrape times that Prometheus corrects, in ms.
 const ALIGNED_WITHIN: i64 = 2;
+/// Number of scrapes with their own rhythm that are not taken for late samples.
+const SCRAPES_OF_SERVER: usize = 20;
 
 fn is_of_receiver((name, value): (&str, &str)) -> bool {
     Source::is_receiver_label(name, value)
@@ -90,6 +92,32 @@ impl Scrapes {
     }
 }
 
+/// Reports whether the distances in each chunk are multiples of its shortest one. Those of late samples usually are not.
+fn may_be_scrapes(first: &AggrChunk, second: &AggrChunk) -> bool {
+    let keeps_rhythm = |chunk: &AggrChunk| {
+        let all = samples(chunk).unwrap_or_default();
+        let distances = || all.array_windows().map(|[a, b]| b.0 - a.0);
+        let fits = |interval: i64| {
+            let is_off = |distance: &i64| phase_difference(*distance, interval) > interval / 10;
+            distances().filter(is_off).count() * 4 <= distances().count()
+        };
+        distances().min().is_none_or(fits) || Scrapes::of(chunk).is_some()
+    };
+    first.interval().is_some() && first.interval() == second.interval() || keeps_rhythm(first) && keeps_rhythm(second)
+}
+
+/// Reports whether two sources have a chunk each with many scrapes that do not fit the rhythm of the other one.
+fn have_own_rhythms<'a>(first: &List<'a>, second: &List<'a>) -> bool {
+    let has_own = |own: &Scrapes, other: &Scrapes| {
+        let tolerance = ALIGNED_WITHIN + 2 * own.jitter.max(other.jitter);
+        let middle = other.times[other.times.len() / 2];
+        let is_off = |time: &&i64| phase_difference(*time - middle, other.interval) > tolerance;
+        own.times.iter().filter(is_off).count() >= SCRAPES_OF_SERVER
+    };
+    let mut pairs = overlaps(first, second).take(MAX_COMPARED).filter_map(|(a, b)| Scrapes::of(a).zip(Scrapes::of(b)));
+    pairs.any(|(a, b)| has_own(&a, &b) && has_own(&b, &a))
+}
+
 fn origin_of_chunks((first, second): (&AggrChunk, &AggrChunk)) -> Origin {
     // A late scrape at an end of a chunk hides its offset within a second.
     let offset = |chunk: &AggrChunk| {
@@ -98,7 +126,7 @@ fn origin_of_chunks((first, second): (&AggrChunk, &AggrChunk)) -> Origin {
     let difference = offset(first).zip(offset(second)).map(|(a, b)| phase_difference(a - b, 1_000));
     let is_short = |chunk: &AggrChunk| chunk.num_samples().is_ok_and(|count| count <= 2);
     match difference {
-        Some(difference) if difference > ALIGNED_WITHIN => Origin::TwoServers,
+        Some(difference) if difference > ALIGNED_WITHIN && may_be_scrapes(first, second) => Origin::TwoServers,
         Some(0) if have_same_scrapes(first, second) => Origin::OneSender,
         Some(_) if is_short(first) && is_short(second) && first.mint != second.mint => Origin::Either,
         _ => Scrapes::of(first).zip(Scrapes::of(second)).map_or(Origin::OneSender, |(a, b)| a.origin(&b)),
@@ -112,8 +140,23 @@ fn origin<'a>(first: &List<'a>, second: &List<'a>) -> Origin {
     [Origin::TwoServers, Origin::Either].into_iter().find(is_frequent).unwrap_or(Origin::OneSender)
 }
 
-/// Moves the chunks of each source to the first one with the same sender, which gets the preferred labels of both.
+/// Unites the sources of each sender.
 pub(super) fn unite(lists: &mut SmallVec<[List<'_>; 4]>) {
+    // The receivers of Farview have no such label. They take turns with those of Thanos during a move.
+    let are_labelled = |first: &List<'_>, second: &List<'_>| has_receiver_label(first) && has_receiver_label(second);
+    unite_if(lists, |own, other| match origin(own, other) {
+        Origin::TwoServers => Origin::TwoServers,
+        Origin::Either if are_labelled(own, other) => Origin::Either,
+        _ => Origin::OneSender,
+    });
+    // After a move, they also get the late samples for the times of Thanos. A few of these can look like the scrapes of another server.
+    unite_if(lists, |own, other| {
+        if are_labelled(own, other) || have_own_rhythms(own, other) { Origin::TwoServers } else { Origin::Either }
+    });
+}
+
+/// Moves the chunks of each source to the first one that may have the same sender, which gets the preferred labels of both.
+fn unite_if<'a>(lists: &mut SmallVec<[List<'a>; 4]>, origin: impl Fn(&List<'a>, &List<'a>) -> Origin) {
     for at in (1..lists.len()).rev() {
         let own = &lists[at];
         let candidates = lists[..at].iter().enumerate().filter(|(_, other)| have_one_sender(own, other));
@@ -121,9 +164,7 @@ pub(super) fn unite(lists: &mut SmallVec<[List<'_>; 4]>) {
         let Some((other, origin)) = origins.find(|(_, origin)| *origin != Origin::TwoServers) else { continue };
         let own = lists.remove(at);
         let other = &mut lists[other];
-        // The receivers of Farview have no such label. They take turns with those of Thanos during a move.
-        let are_labelled = has_receiver_label(&own) && has_receiver_label(other);
-        other.may_have_two_servers |= own.may_have_two_servers || origin == Origin::Either && are_labelled;
+        other.may_have_two_servers |= own.may_have_two_servers || origin == Origin::Either;
         let sources = own.source.into_iter().chain(other.source);
         other.source = sources.min_by_key(|source| (std::cmp::Reverse(source.replica.len()), *source));
         other.chunks.extend(own.chunks);

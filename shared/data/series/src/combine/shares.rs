@@ -97,10 +97,7 @@ fn take_turns<'a>(list: &List<'a>, receiver: &List<'a>) -> bool {
             && (interval - of_other).abs() <= JITTER
             && (is_half(own.mint.saturating_sub(other.mint)) || is_half(own.maxt.saturating_sub(other.maxt)))
     };
-    let have_one_sender = list.source.zip(receiver.source).is_some_and(|(own, other)| {
-        own.replica.iter().all(|(name, value)| other.replica.get(name).is_none_or(|of_other| of_other == value))
-    });
-    have_one_sender && receiver.is_of_thanos_receiver() && overlaps(list, receiver).any(alternate)
+    receiver.is_of_thanos_receiver() && overlaps(list, receiver).any(alternate)
 }
 
 fn are_shares<'a>(first: &List<'a>, second: &List<'a>, is_strict: bool) -> bool {
@@ -142,7 +139,13 @@ pub(super) fn unite<'a>(lists: &mut SmallVec<[List<'a>; 4]>) {
         for (number, other) in lists.iter().enumerate() {
             let is_peer = label_count(other) == Some(count);
             // The two servers of a pair must not end up in one source, even if they scrape at the same times.
-            let fits = || are_only[at] || other.source.is_some_and(|other| other.replica.includes(&source.replica));
+            let has = |(name, value): (&str, &str)| {
+                other
+                    .source
+                    .and_then(|other| other.replica.get(name))
+                    .map_or(are_only[at], |of_other| of_other == value)
+            };
+            let fits = || source.replica.iter().all(has);
             let may_take = if is_peer { other.source < own.source } else { label_count(other) > Some(count) && fits() };
             if !may_take {
                 continue;

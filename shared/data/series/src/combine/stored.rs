@@ -53,12 +53,15 @@ pub struct Combined {
 /// [`DedupFunc::Fill`] selects the same samples as [`combine`](super::combine), except that samples of counters can be omitted. A series is treated as a
 /// counter if no source has a negative value or a decrease by less than half.
 ///
+/// `range` is the time that the sources cover, such as that of their blocks. A source can have further scrapes beyond it, so that it has no gap at
+/// the ends. Samples outside of it are kept.
+///
 /// # Errors
 /// [`ChunkError`] if a chunk cannot be decoded.
-pub fn combine_replicas(chunks: &[AggrChunk], func: DedupFunc) -> Result<Combined, ChunkError> {
+pub fn combine_replicas(chunks: &[AggrChunk], func: DedupFunc, range: TimeRange) -> Result<Combined, ChunkError> {
     let lists = if func == DedupFunc::Chain { Default::default() } else { lists(chunks.iter()) };
     let chunks = match func {
-        DedupFunc::Fill => fill(chunks, &lists),
+        DedupFunc::Fill => fill(chunks, &lists, chunks.iter().map(AggrChunk::range).fold(range, TimeRange::union)),
         DedupFunc::Penalty => penalty(chunks, &lists),
         DedupFunc::Chain => merge_overlaps(chunks),
     }?;
@@ -98,10 +101,10 @@ fn floats<'a>(list: &List<'a>) -> Option<Replica<'a>> {
     if is_disjoint { Replica::of_chunks(&list.chunks, TimeRange::ALL) } else { None }
 }
 
-fn fill(chunks: &[AggrChunk], lists: &[List<'_>]) -> Result<Vec<AggrChunk>, ChunkError> {
+fn fill(chunks: &[AggrChunk], lists: &[List<'_>], range: TimeRange) -> Result<Vec<AggrChunk>, ChunkError> {
     let usual = shortest_interval(lists);
     let mut lanes: Vec<Lane<'_>> = lists.iter().map(|list| list.lane(usual)).collect();
-    let runs = choose(&mut lanes, TimeRange::ALL)?;
+    let runs = choose(&mut lanes, range)?;
     let counter = may_step_back(&lanes, &runs) && is_counter(&mut lanes)?;
     let mut samples = Samples::default();
     let mut steps = Steps::new(&mut samples, counter).leaving_out();

@@ -121,7 +121,7 @@ fn a_reset_while_no_source_has_samples_omits_none_of_a_stored_series() {
         let a: Vec<_> = a.collect();
         let b: Vec<_> = b.collect();
         let chunks = [chunk(&a, source("a", 0)), chunk(&b, source("b", 0))];
-        let stored = combine_replicas(&chunks, DedupFunc::Fill).unwrap().chunks;
+        let stored = combine_replicas(&chunks, DedupFunc::Fill, TimeRange::ALL).unwrap().chunks;
         let got = pairs(&read(stored, ""));
         assert!(a.iter().all(|sample| got.contains(sample)), "{got:?}");
     }
@@ -548,7 +548,7 @@ fn read_and_stored(sources: &[(&str, Vec<(i64, f64)>)]) -> [Vec<i64>; 2] {
     let mut read = Samples::default();
     combine_chunks(&order::lists(chunks.iter()), true, TimeRange::new(0, 1_000_000), &mut read).unwrap();
     let mut stored = Samples::default();
-    for chunk in combine_replicas(&chunks, DedupFunc::Fill).unwrap().chunks {
+    for chunk in combine_replicas(&chunks, DedupFunc::Fill, TimeRange::ALL).unwrap().chunks {
         chunk.raw().unwrap().decode(TimeRange::ALL, &mut stored).unwrap();
     }
     [read, stored].map(|samples| pairs(&samples).into_iter().map(|(t, _)| t).collect())
@@ -632,7 +632,7 @@ fn divided_samples_of_two_senders_are_kept_after_the_compactor_has_merged_those_
         // Farview stores the label of a sender as an external one, which the compactor removes. Thanos keeps it in the series.
         let mut of_farview = senders(&[false]);
         of_farview.sort_by_key(|chunk| chunk.mint);
-        let merged = combine_replicas(&of_farview, DedupFunc::Fill).unwrap().chunks;
+        let merged = combine_replicas(&of_farview, DedupFunc::Fill, TimeRange::ALL).unwrap().chunks;
         let merged = merged.into_iter().map(|chunk| AggrChunk { source: source("", 0), ..chunk });
         let found = read(merged.chain(senders(&[true])).collect(), "count_over_time");
         let expected = read(senders(&[true, false]).into(), "count_over_time");
@@ -686,8 +686,8 @@ fn a_source_with_one_sample_hides_no_later_ones() {
 
 #[test]
 fn single_samples_of_replicas_are_one_scrape_unless_they_are_whole_intervals_of_a_rule_apart() {
-    let scrapes = [120, 157, 247, 900].map(|later| (later, vec![100]));
-    let evaluations = [130, 160, 400, 880].map(|later| (later, vec![100, later]));
+    let scrapes = [120, 157, 247, 399].map(|later| (later, vec![100]));
+    let evaluations = [115, 130, 145, 160, 400, 880].map(|later| (later, vec![100, later]));
     for (later, expected) in scrapes.into_iter().chain(evaluations) {
         let pair = [("a", vec![(100, 1.0)]), ("b", vec![(later, 2.0)])];
         assert_eq!(read_and_stored(&pair), [expected.clone(), expected]);
@@ -697,6 +697,83 @@ fn single_samples_of_replicas_are_one_scrape_unless_they_are_whole_intervals_of_
     let slow = |first: i64| Vec::from_iter((0..3).map(|scrape| (first + scrape * 240, 1.0)));
     for times in read_and_stored(&[("a", slow(280)), ("b", slow(400))]) {
         assert_eq!(times, [280, 520, 760]);
+    }
+}
+
+#[test]
+fn single_samples_that_are_more_than_five_minutes_apart_are_kept_with_an_info() {
+    for (later, expected) in [(399, (1, false)), (401, (2, true)), (2_507, (2, true)), (2_500, (2, false))] {
+        let chunks = vec![chunk(&[(100, 1.0)], source("a", 0)), chunk(&[(later, 2.0)], source("b", 0))];
+        let stored = combine_replicas(&chunks, DedupFunc::Fill, TimeRange::ALL).unwrap();
+        assert_eq!((read(stored.chunks, "").len(), stored.may_have_two_servers), expected, "{later}");
+        let found = read(chunks, "count_over_time");
+        assert_eq!((found.len(), found.may_have_two_servers), expected, "{later}");
+    }
+}
+
+#[test]
+fn rulers_that_take_over_from_each_other_lose_no_result() {
+    for (name, interval) in [("", 30), ("", 45), ("", 60), ("ruler-", 10), ("ruler-", 20), ("ruler-", 60)] {
+        for (count, choice) in (2..7).flat_map(|count| (0..3_usize.pow(count)).map(move |choice| (count, choice))) {
+            // Each digit tells which ruler has evaluated the rule.
+            let rulers = Vec::from_iter((0..count).map(|at| choice / 3_usize.pow(at) % 3));
+            let all = Vec::from_iter((0..count).map(|at| 107 + i64::from(at) * interval));
+            let names = [0, 1, 2].map(|ruler| format!("{name}{ruler}"));
+            let results = |ruler: usize| {
+                let own = all.iter().zip(&rulers).filter(|(_, one)| **one == ruler);
+                (names[ruler].as_str(), Vec::from_iter(own.map(|(t, _)| (*t, *t as f64))))
+            };
+            let sources = Vec::from_iter((0..3).map(results).filter(|(_, own)| !own.is_empty()));
+            // Without its label, a ruler that comes back can look like a server with a longer interval.
+            if !name.is_empty() || rulers.chunk_by(|a, b| a == b).count() == sources.len() {
+                assert_eq!(read_and_stored(&sources), [all.clone(), all.clone()], "{name} {interval} {rulers:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_series_that_all_replicas_have_scraped_from_start_to_end_has_the_samples_of_the_first() {
+    for (count, second, third) in
+        [1, 2, 3, 20].into_iter().flat_map(|count| (-14..15).flat_map(move |b| [-9, 2, 11].map(|c| (count, b, c))))
+    {
+        let replica = |offset: i64| {
+            let scrapes = |begin: i64| {
+                (0..=count).map(move |at| (begin + offset + at * 15, [1.0, MARKER][usize::from(at == count)]))
+            };
+            Vec::from_iter(scrapes(100).chain(scrapes(550)))
+        };
+        let sources = [("a", replica(0)), ("b", replica(second)), ("c", replica(third))];
+        for replicas in [2, 3].into_iter().filter(|replicas| *replicas == 2 || (second - third).abs() < 15) {
+            let chunks = Vec::from_iter(sources[..replicas].iter().map(|(name, all)| chunk(all, source(name, 0))));
+            let mut sorted = chunks.clone();
+            sorted.sort_by_key(|chunk| chunk.mint);
+            let stored = combine_replicas(&sorted, DedupFunc::Fill, TimeRange::ALL).unwrap().chunks;
+            for found in [chunks, stored].map(|chunks| pairs(&read(chunks, "count_over_time"))) {
+                let values =
+                    |all: &[(i64, f64)]| Vec::from_iter(all.iter().copied().filter(|(_, value)| !value.is_nan()));
+                assert_eq!(values(&found), values(&sources[0].1), "{count} {second} {third} {replicas}");
+                assert_eq!(found.chunk_by(|a, b| a.1.is_nan() == b.1.is_nan()).count(), 4, "it ends twice: {found:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn merged_blocks_of_a_pair_have_no_additional_sample_at_their_boundary() {
+    for (phase, boundary) in (1..10).flat_map(|phase| (500..510).map(move |boundary| (phase, boundary))) {
+        let merged = |range: TimeRange| {
+            let replica = |name: &str, phase: i64| {
+                let mut all = scrapes(phase, &[]);
+                all.retain(|(t, _)| range.contains(t * 1_000));
+                chunk(&all, source(name, 0))
+            };
+            let mut chunks = [replica("a", 0), replica("b", phase)];
+            chunks.sort_by_key(|chunk| chunk.mint);
+            combine_replicas(&chunks, DedupFunc::Fill, range).unwrap().chunks
+        };
+        let blocks = [TimeRange::new(0, boundary * 1_000 - 1), TimeRange::new(boundary * 1_000, 999_999)];
+        assert_eq!(pairs(&read(blocks.map(merged).concat(), "")), scrapes(0, &[]), "{phase} {boundary}");
     }
 }
 
@@ -761,7 +838,7 @@ fn times_of_copies(sources: &[(&str, Vec<i64>)]) -> [Vec<i64>; 2] {
     }
     chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
     chunks.dedup_by(|a, b| a.data == b.data);
-    [combine_replicas(&chunks, DedupFunc::Fill).unwrap().chunks, chunks].map(|chunks| {
+    [combine_replicas(&chunks, DedupFunc::Fill, TimeRange::ALL).unwrap().chunks, chunks].map(|chunks| {
         let mut out = Samples::default();
         SeriesReader::new("", DedupFunc::Fill).read(&chunks, TimeRange::new(0, 100_000_000), &mut out).unwrap();
         out.timestamps
@@ -860,6 +937,55 @@ fn turns_with_a_receiver_of_thanos_are_united_after_a_merge_but_not_for_another_
         let of_thanos = pushed(Some(&[("pod", "host-a"), ("sender", "a")]), scrapes(0));
         assert_eq!(read(vec![of_thanos, pushed(labels, scrapes(30_000))], "count_over_time").len(), expected);
     }
+}
+
+#[test]
+fn a_sender_that_a_receiver_of_thanos_does_not_have_in_the_range_stays_a_replica() {
+    for (name, receiver) in [("receive_replica", "0"), ("pod", "host-a")] {
+        for offset in [3, 200, 1_100, 5_300, 59_900] {
+            let of_thanos = pushed(Some(&[(name, receiver), ("sender", "a")]), [60_000].into_iter());
+            let first = pushed(Some(&[("sender", "a")]), (2..6).map(|scrape| scrape * 60_000));
+            let second = |scrapes: std::ops::Range<i64>| {
+                pushed(Some(&[("sender", "b")]), scrapes.map(|scrape| scrape * 60_000 + offset))
+            };
+            let count = |mut chunks: Vec<AggrChunk>, until: i64| {
+                chunks.sort_by_key(|chunk| chunk.mint);
+                let mut out = Samples::default();
+                let range = TimeRange::new(59_990, until);
+                SeriesReader::new("count_over_time", DedupFunc::Fill).read(&chunks, range, &mut out).unwrap();
+                out.len()
+            };
+            assert_eq!(count(vec![of_thanos.clone(), first, second(1..6)], 359_990), 5, "{name} {offset}");
+            assert_eq!(count(vec![of_thanos, second(1..2)], 119_990), 1, "{name} {offset}");
+        }
+    }
+}
+
+#[test]
+fn late_samples_between_those_of_another_receiver_are_kept() {
+    let scrapes = |range: std::ops::Range<i64>| range.map(|scrape| scrape * 15_000 + 123);
+    let thanos = &[("receive_replica", "0")][..];
+    let farview = &[][..];
+    for (seed, (first, second)) in (0..300).flat_map(|seed| [(seed, (thanos, farview)), (seed, (farview, thanos))]) {
+        let unit = [1, 1_000][seed as usize % 2];
+        let even = Vec::from_iter((0..6).map(|at| 307_000 + at * [15_000, 20_000, 60_000][seed as usize % 3]));
+        let late = if seed < 30 { even } else { irregular_times(seed, unit) };
+        let late = || late[..2 + seed as usize % 5].iter().map(|t| t + 60_000);
+        for later in [0, 2, 40] {
+            let chunks =
+                vec![pushed(Some(first), scrapes(0..60)), pushed(Some(second), late().chain(scrapes(60..60 + later)))];
+            let expected = std::collections::BTreeSet::from_iter(scrapes(0..60 + later).chain(late()));
+            let stored = combine_replicas(&chunks, DedupFunc::Fill, TimeRange::ALL).unwrap().chunks;
+            for chunks in [chunks, stored] {
+                assert_eq!(read(chunks, "").timestamps, Vec::from_iter(expected.iter().copied()), "{seed} {later}");
+            }
+        }
+    }
+    let backfill = [67_000, 71_000, 140_000, 163_000, 300_000].into_iter();
+    let chunks = vec![pushed(Some(thanos), scrapes(0..60)), pushed(Some(&[("receive_replica", "1")]), backfill)];
+    assert_eq!(read(chunks, "").len(), 65);
+    let another_server = scrapes(0..60).map(|t| t + 4_567);
+    assert_eq!(read(vec![pushed(Some(thanos), scrapes(0..60)), pushed(Some(farview), another_server)], "").len(), 60);
 }
 
 #[test]

@@ -55,7 +55,7 @@ pub struct Provenance {
     /// The first and the last time of each window whose block was written without a lost segment of its journal, in ms.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "BTreeSet::is_empty")]
     pub incomplete: BTreeSet<(i64, i64)>,
-    /// The metrics for which a merge has united the samples of receivers that take turns. Two servers may have written these instead.
+    /// The metrics for which a merge has kept the samples of several sources, although two servers may have scraped them.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "MetricSet::is_empty")]
     pub two_servers: MetricSet,
     /// The description of a roll-up.
