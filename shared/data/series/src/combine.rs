@@ -35,7 +35,7 @@ use crate::{AggrChunk, ChunkData};
 use columns::Columns;
 use farview_model::{Samples, TimeRange};
 use farview_tsdb::{Chunk, ChunkError, MAX_SAMPLES};
-use lane::Lane;
+use lane::{Lane, UNKNOWN_INTERVAL};
 use list::List;
 use smallvec::SmallVec;
 use std::ops::Range;
@@ -49,7 +49,7 @@ pub fn combine(sources: Vec<Samples>, range: TimeRange, counter: bool, out: &mut
         let columns = Columns::of_samples(samples);
         let mut ends: Vec<usize> = (MAX_SAMPLES..columns.len()).step_by(MAX_SAMPLES).collect();
         ends.push(columns.len());
-        Lane::of_columns(columns, &ends, i64::MAX / 4)
+        Lane::of_columns(columns, &ends, UNKNOWN_INTERVAL)
     };
     let lanes = sources.into_iter().map(lane).collect();
     join(lanes, range, counter, out).expect("all samples are decoded");

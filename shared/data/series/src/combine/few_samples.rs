@@ -8,6 +8,7 @@
 //! The invariant: single samples of two servers are one scrape, because a sidecar removes the samples outside of the query's range. If they are so
 //! far apart that the series would end between them, both are used, and the result says so.
 
+use super::lane::UNKNOWN_INTERVAL;
 use super::list::List;
 use crate::{AggrChunk, Source};
 use smallvec::SmallVec;
@@ -20,7 +21,7 @@ const LOOKBACK: i64 = 5 * 60_000;
 /// Returns the interval in ms. It is very long if nothing shows it.
 pub(super) fn interval(lists: &[List<'_>]) -> i64 {
     let own = lists.iter().filter_map(shortest_distance).min();
-    let of_servers = || if are_far_apart(lists) { LOOKBACK } else { i64::MAX / 4 };
+    let of_servers = || if are_far_apart(lists) { LOOKBACK } else { UNKNOWN_INTERVAL };
     own.into_iter().chain(of_evaluations(lists)).min().unwrap_or_else(of_servers)
 }
 
@@ -61,5 +62,8 @@ fn of_evaluations(lists: &[List<'_>]) -> Option<i64> {
     let has_ruler = lists.iter().any(|list| list.source.is_some_and(is_ruler));
     let unit = if has_ruler { 1_000 } else { are_single(lists).then_some(RULE_INTERVAL)? };
     let distances = distances(lists);
-    distances.iter().copied().min().filter(|_| distances.iter().all(|distance| distance % unit == 0))
+    let shortest = distances.iter().copied().min().filter(|shortest| shortest % unit == 0)?;
+    // Rulers that evaluate at different times show their interval, which is no multiple of their distance.
+    let unit = if are_single(lists) { unit } else { shortest };
+    distances.iter().all(|distance| distance % unit == 0).then_some(shortest)
 }

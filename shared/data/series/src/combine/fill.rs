@@ -1,8 +1,9 @@
 //! Chooses the samples of the first source, and fills its gaps with samples of the next ones.
 
 use super::columns::is_stale_marker;
-use super::lane::{Lane, Position, between_scrapes, due_after, is_edge_gap};
+use super::lane::{Lane, Position, UNKNOWN_INTERVAL, between_scrapes, due_after, is_edge_gap};
 use super::nearby::is_gap;
+use super::pairs::JITTER;
 use farview_model::TimeRange;
 use farview_tsdb::ChunkError;
 use smallvec::SmallVec;
@@ -182,7 +183,7 @@ impl Filling<'_, '_> {
         }
         for lane in &mut self.lanes[1..] {
             // The sample also stands for the scrapes of further sources. One of these may show that the preferred source has missed one.
-            let earlier = lane.before(next.saturating_sub(interval))?;
+            let earlier = lane.before(t.min(next.saturating_sub(due_after(interval))))?;
             if earlier.is_some_and(|earlier| !is_gap(t - lane.columns.time(earlier.at), interval)) {
                 return Ok(());
             }
@@ -223,8 +224,8 @@ impl Filling<'_, '_> {
         Ok(if least == i64::MAX { interval.min(least_of_others) } else { interval })
     }
 
-    /// Returns whether the sources from `number` on still have the target at `t`: their last sample is recent and not a
-    /// stale marker. `previous` is the time of the last sample of the source that has a marker at `t`.
+    /// Returns whether the sources from `number` on still have the target at `t`: their last sample is recent and not a stale marker, and
+    /// they go on. `previous` is the time of the last sample of the source that has a marker at `t`.
     fn has_current_sample(&mut self, number: usize, t: i64, previous: Option<i64>) -> Result<bool, ChunkError> {
         if number >= self.lanes.len() {
             return Ok(false);
@@ -237,7 +238,7 @@ impl Filling<'_, '_> {
         let from = t.saturating_sub(longest.saturating_mul(2));
         self.fill(number, Window { from, to: t })?;
         let runs = std::mem::replace(&mut self.runs, saved_runs);
-        let Some(run) = runs.last() else { return Ok(false) };
+        let Some(run) = runs.last() else { return self.has_sample_before_range(number, t) };
         let lane = &mut self.lanes[run.lane];
         let at = run.range.end - 1;
         let last = lane.columns.time(at);
@@ -248,12 +249,32 @@ impl Filling<'_, '_> {
         if lane.is_gap(position, t)? {
             return Ok(false);
         }
-        // A replica has the scrape before its marker. Otherwise, the marker may be the next scrape of this source, sent to another receiver.
         let interval = lane.interval(position)?;
-        if t - last < due_after(interval) || previous > Some(last.saturating_sub(interval / 2)) {
-            return Ok(true);
+        // The next scrape can be in another source, because merged blocks end where those of the replicas begin.
+        let due = last.saturating_add(interval / 2 * 3).max(t.saturating_add(interval - JITTER));
+        for lane in &mut self.lanes[number..] {
+            if !lane.slices(t, due)?.is_empty() {
+                return Ok(true);
+            }
         }
-        Ok(!lane.slices(t, t.saturating_add(interval / 2))?.is_empty())
+        if interval == UNKNOWN_INTERVAL || is_gap(self.range.maxt.saturating_sub(last), interval) {
+            return Ok(false);
+        }
+        // A replica has the scrape before its marker. Otherwise, the marker may be the next scrape of this source, sent to another receiver.
+        Ok(t - last < due_after(interval) || previous > Some(last.saturating_sub(interval / 2)))
+    }
+
+    /// Returns whether a source from `number` on has a sample soon after `t`, and its previous scrape was before the range.
+    fn has_sample_before_range(&mut self, number: usize, t: i64) -> Result<bool, ChunkError> {
+        for lane in &mut self.lanes[number..] {
+            let (markers, Some(first)) = lane.next(None)? else { continue };
+            let time = lane.columns.time(first.at);
+            let Ok(interval) = lane.own_interval(first)? else { continue };
+            if markers.is_empty() && t < time && time.saturating_sub(interval) < self.range.mint.min(t) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn append_run(&mut self, lane: usize, range: Range<usize>) {

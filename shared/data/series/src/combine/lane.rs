@@ -11,6 +11,8 @@ use std::ops::Range;
 
 /// Maximum number of [`Lane::limits`] that count for one time.
 const MAX_LIMITS: usize = 8;
+/// The scrape interval of a source that does not show it, in ms. No distance is a gap for it.
+pub(super) const UNKNOWN_INTERVAL: i64 = i64::MAX / 4;
 
 /// The samples of one source.
 #[derive(Debug)]

@@ -5,7 +5,7 @@
 
 use super::columns::{Columns, is_stale_marker};
 use super::fill::{Run, choose};
-use super::lane::Lane;
+use super::lane::{Lane, UNKNOWN_INTERVAL};
 use super::list::List;
 use super::order::{lists, shortest_interval};
 use super::steps::Steps;
@@ -23,7 +23,7 @@ use std::ops::Range;
 /// [`ChunkError`] if a chunk that overlaps another one cannot be decoded.
 pub fn merge_overlaps(chunks: &[AggrChunk]) -> Result<Vec<AggrChunk>, ChunkError> {
     let all: Vec<&AggrChunk> = chunks.iter().collect();
-    let mut lane = Lane::of_chunks(&all, Reading::Average, i64::MAX / 4);
+    let mut lane = Lane::of_chunks(&all, Reading::Average, UNKNOWN_INTERVAL);
     let mut out = Vec::with_capacity(chunks.len());
     let mut samples = Samples::default();
     for segment in 0..lane.segment_count() {
@@ -70,7 +70,7 @@ pub fn combine_replicas(chunks: &[AggrChunk], func: DedupFunc, range: TimeRange)
 
 fn penalty(chunks: &[AggrChunk], lists: &[List<'_>]) -> Result<Vec<AggrChunk>, ChunkError> {
     let samples = |list: &List<'_>| {
-        let mut lane = list.lane(i64::MAX / 4);
+        let mut lane = list.lane(UNKNOWN_INTERVAL);
         lane.read_all()?;
         let columns = &mut lane.columns;
         let mut samples = Samples::default();

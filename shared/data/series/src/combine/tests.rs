@@ -778,6 +778,64 @@ fn merged_blocks_of_a_pair_have_no_additional_sample_at_their_boundary() {
 }
 
 #[test]
+fn a_series_of_a_pair_is_visible_as_long_as_a_replica_has_it_although_blocks_were_merged() {
+    const BOUNDARY: i64 = 600;
+    let blocks = [TimeRange::new(0, BOUNDARY * 1_000 - 1), TimeRange::new(BOUNDARY * 1_000, 1_500_000)];
+    // A series has the scrapes from `begin` until `end`, except for those that fail in the first replica.
+    let cases =
+        (570..630).step_by(7).flat_map(|t| [(0, t, 0..0), (t - 30, t, 0..0), (t, t + 60, 0..0), (0, 1_200, t..t + 60)]);
+    for ((begin, end, failed), phases) in cases.flat_map(|case| (0..100).map(move |phases| (case.clone(), phases))) {
+        let replica = |phase: i64, failed: &Range<i64>| {
+            let is_up = |t: i64| (begin..end).contains(&t) && !failed.contains(&t);
+            let times = (phase..1_500).step_by(30).filter(|t| is_up(*t) || is_up(t - 30));
+            Vec::from_iter(times.map(|t| (t, if is_up(t) { 1.0 } else { MARKER })))
+        };
+        let replicas = [("a", replica(phases / 10 * 3, &failed)), ("b", replica(phases % 10 * 3 + 1, &(0..0)))];
+        for merged in 0..=2 {
+            let block = |(number, range): (usize, &TimeRange)| {
+                let own = |(name, all): &(&str, Vec<(i64, f64)>)| {
+                    let inside = Vec::from_iter(all.iter().copied().filter(|(t, _)| range.contains(t * 1_000)));
+                    (!inside.is_empty()).then(|| chunk(&inside, source(name, 0)))
+                };
+                let mut chunks = Vec::from_iter(replicas.iter().filter_map(own));
+                chunks.sort_by_key(|chunk| chunk.mint);
+                if number < merged {
+                    combine_replicas(&chunks, DedupFunc::Fill, *range).unwrap().chunks
+                } else {
+                    chunks
+                }
+            };
+            let found = pairs(&read(blocks.iter().enumerate().flat_map(block).collect(), ""));
+            let context =
+                format!("{begin}..{end} {failed:?} {phases} {merged}: {:?}", &found[found.len().saturating_sub(30)..]);
+            let (last, others) = found.split_last().unwrap();
+            assert!(last.1.is_nan(), "it does not end: {context}");
+            assert!(others.iter().all(|(t, value)| !value.is_nan() || *t >= end), "it has a gap: {context}");
+            assert!(
+                found.iter().filter(|(_, value)| !value.is_nan()).count() as i64
+                    >= (end - begin) / 30 - i64::from(!failed.is_empty()),
+                "{context}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_series_ends_if_other_rulers_have_the_markers_for_its_single_results() {
+    let all = [("a", 182, MARKER), ("b", 216, MARKER), ("x", 122, 1.0), ("y", 156, 1.0)];
+    let found = read(all.map(|(name, t, value)| chunk(&[(t, value)], source(name, 0))).into(), "");
+    assert!(found.values.last().is_some_and(|value| value.is_nan()), "{found:?}");
+}
+
+#[test]
+fn rulers_that_evaluate_at_different_times_stay_replicas() {
+    let results = |first: i64| Vec::from_iter((0..3).map(|at| (first + at * 300, 1.0)));
+    for times in read_and_stored(&[("ruler-0", results(100)), ("ruler-1", results(221))]) {
+        assert_eq!(times, [100, 400, 700]);
+    }
+}
+
+#[test]
 fn an_irregular_sample_just_after_a_takeover_is_kept() {
     let all = scrapes(0, &[]);
     let later = Vec::from_iter(all[50..].iter().map(|(t, value)| (t - 8, *value)));
