@@ -16,6 +16,7 @@ mod reference;
 mod remote_write;
 mod restarts;
 mod silent_agents;
+mod unstored;
 mod waiting;
 
 pub(crate) use bucket::push_zeros;

@@ -85,7 +85,7 @@ pub(crate) struct RuleStatus {
     pub(crate) visible: Visible,
     pub(crate) kept: Kept,
     pub(crate) corrections: Corrections,
-    /// Whether it has yet to evaluate its past for lack of the journal.
+    /// Whether it has yet to rebuild a past that is not stored, or cannot be read.
     pub(crate) is_rebuilding: bool,
     /// The pending and firing alerts.
     pub(crate) alerts: Vec<Alert>,

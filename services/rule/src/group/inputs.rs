@@ -6,6 +6,7 @@ use crate::client::missing_input::{BUCKET, MissingInput, RESULTS};
 use crate::client::{Answer, Failure, Query};
 use crate::status::kept::as_series;
 use crate::status::{Health, RuleStatus, Visible};
+use farview_model::Labels;
 use farview_rules::{AffectedResults, Pattern, Sample, Strategy};
 use farview_storeapi::attached;
 use parking_lot::{Mutex, MutexGuard};
@@ -22,6 +23,8 @@ pub(super) struct Inputs {
     pub(super) missing_inputs: Vec<MissingInput>,
     /// The results that the query service does not have.
     samples: Vec<Sample>,
+    /// A recent result of each rule that it reads. These show which labels the destination replaces.
+    examples: Vec<Sample>,
     /// The [corrections](super::corrections) of the stored results.
     corrections: Vec<Sample>,
     /// Whether some of `samples` are not provisional, and wait for their destination.
@@ -64,7 +67,13 @@ impl Inputs {
         if self.reads_results {
             unreached = Box::pin(scope.shared.history.unreached()).await;
             // They cannot be read when they are needed, because the destination fails then.
-            drop(Box::pin(scope.shared.history.added_labels(scope.group())).await);
+            if let Ok(added) = Box::pin(scope.shared.history.added_labels(scope.group())).await {
+                let sent = self.examples.iter().chain(&self.samples);
+                let sent = sent.filter_map(|sample| scope.shared.output.stored_labels(&sample.labels));
+                if let Some(sent) = scope.shared.history.conflict_to_check(sent, &added) {
+                    Box::pin(scope.shared.history.check_conflict(&sent, &added)).await;
+                }
+            }
         }
         let corrections = as_series(&self.corrections, |labels| Some(labels.clone()));
         let corrections = (!corrections.is_empty()).then(|| attached::encode(&corrections));
@@ -77,7 +86,10 @@ impl Inputs {
             return Ok(None);
         };
         let added = Box::pin(scope.shared.history.labels_added_to(scope.group(), &sent)).await?;
-        let all = as_series(&self.samples, |labels| Some(scope.shared.output.stored_labels(labels)?.with(&added)));
+        let stored = |labels: &Labels| {
+            Some(scope.shared.history.with_added(&scope.shared.output.stored_labels(labels)?, &added))
+        };
+        let all = as_series(&self.samples, stored);
         Ok((!all.is_empty()).then(|| attached::encode(&all)))
     }
 
@@ -183,7 +195,9 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
     found.reads_results = is_read;
     let unlisted_until =
         scope.shared.history.volume.as_ref().and_then(|volume| volume.unlisted_until(crate::clock::now()));
-    let Inputs { missing_inputs, samples, corrections, has_unstored, replace_stored, reads_unlisted, .. } = &mut found;
+    let has_refused = is_read && scope.shared.output.has_refused();
+    let Inputs { missing_inputs, samples, examples, corrections, has_unstored, replace_stored, reads_unlisted, .. } =
+        &mut found;
     for input in inputs(scope, reader, t, is_present) {
         let name = input.name;
         let kept = &input.status.kept;
@@ -211,6 +225,12 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
                 missing_inputs
                     .push(MissingInput::of(RESULTS, format!("earlier results of the rule {name} are not stored yet")));
             }
+        } else if has_refused {
+            // They never arrive, so the reader does not wait for them.
+            samples.extend(seen_from.into_iter().flat_map(|first| kept.written(first)).cloned());
+        }
+        if first.is_some() && scope.shared.history.recent.is_none() {
+            examples.extend(kept.written(i64::MIN).next().cloned());
         }
         if input.status.visible.awaits_journal && !scope.shared.history.lacks_journal() {
             missing_inputs

@@ -5,6 +5,8 @@
 //! [provisional](crate::status::kept). The times stay a gap, which is filled when complete data are back.
 //!
 //! An alert does not end while its data are missing. So if pushed samples ended at 12:00, the evaluation begins an hour before that.
+//!
+//! A ruler that has read its past rebuilds only what that lacks: provisional results, and alerts whose state the destination has refused.
 
 use super::catch_up::MAX_STEPS;
 use super::evaluation::evaluate;
@@ -15,9 +17,10 @@ use crate::book::MAX_NEEDED_PAST;
 use crate::client::missing_input::{MISSED, MissingInput};
 use crate::client::{Failure, Query};
 use crate::clock::now;
+use crate::results::history::Past;
 use crate::status::gaps::Gap;
 use farview_model::TimeRange;
-use farview_rules::{AffectedResults, RuleState, Unknown};
+use farview_rules::{AffectedResults, RuleState, Strategy, Unknown};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -64,21 +67,37 @@ impl RuleRun {
         self.is_new = false;
         if first < last && (entry.is_read || entry.rule.alerting.is_some()) {
             self.add_gap(scope, Gap::new(first, last, AffectedResults::total(MISSED)));
-            let state = RuleState::new(Arc::clone(self.state.rule()));
-            self.rebuild = Some(Box::new(Rebuild {
-                next: first,
-                last,
-                state,
-                outages: through_producers(scope, self.number, outages),
-            }));
-            self.status.lock().is_rebuilding = true;
+            self.rebuild_times(first, last, through_producers(scope, self.number, outages), false);
         }
+    }
+
+    /// Begins to rebuild what the stored past lacks. `next` is the first evaluation time of this process, in ms.
+    pub(super) fn rebuild_unstored(&mut self, scope: &Scope, past: &Past, next: i64) {
+        let schedule = scope.group().schedule;
+        let entry = self.entry(scope);
+        let (first, last) = if entry.rule.alerting.is_some() {
+            (past.lacks_alerts.then_some(0), schedule.previous(next))
+        } else {
+            let waiting = self.gaps.iter().find(|gap| !gap.unseen().is_empty());
+            let is_wanted = entry.is_read && scope.group().strategy == Strategy::Auto;
+            (waiting.filter(|_| is_wanted).map(|gap| gap.first), schedule.latest(now()))
+        };
+        let needed = schedule.latest(last - entry.needed_past.min(scope.shared.catch_up));
+        if let Some(first) = first.map(|first| first.max(needed)).filter(|first| *first < last) {
+            self.rebuild_times(first, last, Vec::new(), true);
+        }
+    }
+
+    fn rebuild_times(&mut self, next: i64, last: i64, outages: Vec<MissingInput>, adds_to_past: bool) {
+        let state = RuleState::new(Arc::clone(self.state.rule()));
+        self.rebuild = Some(Box::new(Rebuild { next, last, state, outages, adds_to_past }));
+        self.status.lock().is_rebuilding = true;
     }
 
     /// Evaluates the next times. Returns false if there are none, or if they have to wait.
     pub(super) async fn continue_rebuild(&mut self, scope: &Scope) -> bool {
-        let Some(&Rebuild { next, last, .. }) = self.rebuild.as_deref() else { return false };
-        if self.new_since.is_none() {
+        let Some(&Rebuild { next, last, adds_to_past, .. }) = self.rebuild.as_deref() else { return false };
+        if self.new_since.is_none() && !adds_to_past {
             // The journal has arrived.
             self.end_rebuild();
             return false;

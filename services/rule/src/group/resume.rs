@@ -79,6 +79,7 @@ impl RuleRun {
             self.resume_series(scope, past);
         }
         self.follow_offset(scope);
+        self.rebuild_unstored(scope, past, next);
     }
 
     /// Returns the other rules with the same name.

@@ -136,6 +136,8 @@ pub(crate) struct History {
     pub(crate) added: OnceLock<Labels>,
     /// Its result in the previous process, or what the results of Thanos show.
     pub(crate) saved_added: OnceLock<Labels>,
+    /// See [`Self::with_added`].
+    pub(crate) conflicts: Mutex<added::Conflicts>,
     /// Whether a query service has reached the journal of this process.
     pub(crate) is_reached: AtomicBool,
     /// `--restore-ignored-label`
@@ -172,6 +174,8 @@ pub(crate) struct Past {
     /// The series that have these times.
     pub(crate) marks: Vec<Labels>,
     pub(crate) alerts: Saved,
+    /// Whether the destination has refused the state of some alerts.
+    pub(crate) lacks_alerts: bool,
     /// The recorded series at the last evaluation and before the gaps, as far as they are known.
     pub(crate) series: Vec<Labels>,
     pub(crate) earlier: EarlierResults,
@@ -456,6 +460,7 @@ impl History {
         let range = TimeRange::new(oldest.saturating_sub(self.outage_tolerance).saturating_sub(interval), newest);
         let journal = journal.filter(|recent| oldest >= recent.journal.complete_from());
         past.alerts = self.alerts(journal, &names, range).await?;
+        past.lacks_alerts = self.recent.is_none() && Box::pin(self.has_refused_alerts(&names, newest)).await?;
         if !past.alerts.states.is_empty() {
             let added = Box::pin(self.added_labels(group)).await.unwrap_or_default();
             past.alerts.unstored.extend(added.iter().map(|(name, _)| name.to_owned()));
@@ -597,6 +602,13 @@ impl History {
             unstored,
             current_from: 0,
         })
+    }
+
+    /// Returns whether a receiver has refused new series with the state of alerts at a time in ms.
+    async fn has_refused_alerts(&self, names: &Matcher, time: i64) -> Result<bool, Unreadable> {
+        let text = format!("count({})", selector_text(&[Matcher::equal(METRIC_NAME, ALERTS_FOR_STATE), names.clone()]));
+        let answer = self.client.query(Query::instant("restore", &text, time)).await?;
+        Ok(answer.notes.iter().any(|note| farview_storeapi::notice::quotes_refused(note)))
     }
 
     /// Returns the names of the labels whose values a result may lose when it is stored.

@@ -26,6 +26,8 @@ use tokio::time::{Instant, sleep};
 const BEHIND_AFTER: Duration = Duration::from_secs(3);
 /// Time in which queries get the results after the destination has caught up.
 const VISIBLE_WITHIN: Duration = Duration::from_secs(20);
+/// Time after a refused request in which rules do not expect to find all results in queries.
+const REFUSES_FOR: Duration = Duration::from_mins(10);
 /// Maximum time for which results wait for an endpoint of remote write.
 const MAX_WAIT: Duration = Duration::from_hours(1);
 /// Dropped results that are further apart belong to different outages, in ms.
@@ -92,6 +94,8 @@ struct Waiting {
     late_from: Option<Instant>,
     /// The times of the results that were dropped in the last outage, in ms.
     lost: Option<TimeRange>,
+    /// The last time at which current results were refused.
+    refused_at: Option<Instant>,
     /// Whether queries have lacked results while these were waiting here, if that has been tried.
     is_queried: Option<bool>,
 }
@@ -242,6 +246,11 @@ impl Output {
     pub(crate) fn is_behind(&self) -> bool {
         self.queues.iter().all(|queue| queue.is_behind())
             || self.queues.iter().any(|queue| queue.is_behind() && queue.waiting.lock().is_queried == Some(true))
+    }
+
+    /// Returns whether queries may lack results that a destination has refused, for example at its limit for series.
+    pub(crate) fn has_refused(&self) -> bool {
+        self.queues.iter().any(|queue| queue.waiting.lock().refused_at.is_some_and(|time| time.elapsed() < REFUSES_FOR))
     }
 
     /// Returns the time from which queries may lack a series because it waits for remote write, in ms. A journal reports that in its answers.
@@ -408,6 +417,8 @@ impl Queue {
                 Err(WriteError::Temporary(ref error) | WriteError::Refused(ref error)) => {
                     if matches!(written, Err(WriteError::Temporary(_))) {
                         self.waiting.lock().lose(samples);
+                    } else if !is_past {
+                        self.waiting.lock().refused_at = Some(Instant::now());
                     }
                     tracing::error!(destination = self.name, error, samples = samples.len(), "dropping results");
                     return false;

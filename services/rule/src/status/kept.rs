@@ -38,9 +38,15 @@ pub(crate) struct Kept {
 }
 
 impl Kept {
+    /// Provisional results replace earlier ones for the same time, which may have lacked the results of other rules.
     pub(crate) fn add(&mut self, t: i64, samples: Vec<Sample>, is_provisional: bool) {
         self.samples += samples.len();
         let at = self.evaluations.partition_point(|other| other.t <= t);
+        let mut same_time = self.evaluations.range_mut(..at).rev().take_while(|other| other.t == t);
+        if let Some(earlier) = same_time.find(|other| is_provisional && other.is_provisional) {
+            self.samples -= std::mem::replace(&mut earlier.samples, samples).len();
+            return;
+        }
         self.evaluations.insert(at, Evaluation { t, samples, is_provisional });
     }
 

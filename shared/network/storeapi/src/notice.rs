@@ -305,6 +305,11 @@ pub fn refused(label: &str, effect: &str) -> Notice {
     Notice { cause: Cause::Refused, ..Notice::info(format!("{label} {REFUSED}{effect}")) }
 }
 
+/// Returns whether a message or an error quotes one of [`refused`].
+pub fn quotes_refused(text: &str) -> bool {
+    text.contains(REFUSED)
+}
+
 /// Returns the notice of a member that cannot use its bucket. `rest` begins with the times of the samples, such as "after …".
 pub fn journal_behind(since: Option<i64>, rest: &str) -> Notice {
     Notice { cause: Cause::JournalBehind(since), ..Notice::warning(format!("{JOURNAL_BEHIND}{rest}")) }

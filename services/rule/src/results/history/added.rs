@@ -5,11 +5,23 @@
 use super::{History, progress_labels, progress_matchers};
 use crate::book::{GroupEntry, selector_text};
 use crate::client::{Failure, Query};
-use farview_model::{Labels, Matcher};
+use farview_model::{Labels, METRIC_NAME, Matcher};
 use std::collections::BTreeMap;
 
 /// The file in `--data-dir` that has the labels for the next process.
 const FILE: &str = "farview-added-labels.json";
+
+/// Time between two [checks](History::check_conflict), in ms.
+const CHECK_INTERVAL: i64 = 10_000;
+
+/// What happens to a result that has its own value for an added label.
+#[derive(Default)]
+pub(crate) struct Conflicts {
+    /// Whether it keeps that value. Receivers that take the tenant from a label do that, and all others replace it.
+    keeps_sent: bool,
+    /// In ms.
+    next_check: i64,
+}
 
 impl History {
     pub(crate) async fn added_labels(&self, group: &GroupEntry) -> Result<Labels, Failure> {
@@ -47,6 +59,36 @@ impl History {
         let stored = self.client.query(query).await?.samples.into_iter();
         let found = stored.map(|one| one.labels.without(|name| sent.get(name).is_some())).min_by_key(Labels::len);
         Ok(found.map_or(added, |found| self.saved_added.get_or_init(|| found).clone()))
+    }
+
+    /// Returns the labels that a result gets in the destination.
+    pub(crate) fn with_added(&self, sent: &Labels, added: &Labels) -> Labels {
+        if self.conflicts.lock().keeps_sent { added.with(sent) } else { sent.with(added) }
+    }
+
+    /// Returns the first of the `sent` results that has its own value for an added label, if it is time to [check](Self::check_conflict) one.
+    pub(crate) fn conflict_to_check(&self, mut sent: impl Iterator<Item = Labels>, added: &Labels) -> Option<Labels> {
+        let mut conflicts = self.conflicts.lock();
+        let now = crate::clock::now();
+        if added.is_empty() || conflicts.keeps_sent || now < conflicts.next_check {
+            return None;
+        }
+        let found = sent.find(|sent| sent.with(added) != added.with(sent))?;
+        conflicts.next_check = now + CHECK_INTERVAL;
+        Some(found)
+    }
+
+    /// Finds out whether the destination keeps the value that a result has for an added label.
+    pub(crate) async fn check_conflict(&self, sent: &Labels, added: &Labels) {
+        let own = self.own(&[Matcher::equal(METRIC_NAME, sent.metric_name())]);
+        let text = format!(
+            "count by ({}) ({})",
+            Vec::from_iter(added.iter().map(|(name, _)| format!("{name:?}"))).join(","),
+            selector_text(&own)
+        );
+        let query = Query { lookback: self.outage_tolerance, ..Query::instant("probe", &text, crate::clock::now()) };
+        let Ok(answer) = self.client.query(query).await else { return };
+        self.conflicts.lock().keeps_sent |= answer.samples.iter().any(|stored| added.with(&stored.labels) != *added);
     }
 
     fn read_added(&self) -> Labels {

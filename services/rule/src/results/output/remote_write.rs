@@ -10,6 +10,7 @@ use farview_proto::prometheus_copy::{self, TimeSeries};
 use farview_proto::thanos::{Label, WriteRequest};
 use farview_rules::Sample;
 use farview_storeapi::corrections::Correction;
+use farview_storeapi::notice;
 use prost::Message;
 use reqwest::Method;
 use reqwest::header::HeaderMap;
@@ -197,7 +198,11 @@ impl RemoteWrite {
             200..=299 => Ok(()),
             400 | 409 | 413 | 415 | 422 => Err(WriteError::Refused(describe(response).await)),
             // Credentials and routes may be repaired while the results wait.
-            _ => Err(WriteError::Temporary(describe(response).await)),
+            _ => Err(match describe(response).await {
+                // A limit for series lasts, and all other results would wait behind these.
+                text if notice::quotes_refused(&text) => WriteError::Refused(text),
+                text => WriteError::Temporary(text),
+            }),
         }
     }
 }

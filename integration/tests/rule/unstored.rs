@@ -1,0 +1,123 @@
+//! Tests alerts whose inputs or state are not stored, because they are provisional or were refused.
+
+use super::bucket::{push, push_zeros, ruler_over, silent_cluster};
+use super::{addresses, arrival, now, rule_arguments, start};
+use crate::receive::start_all;
+use farview_integration::Farview;
+use farview_integration::alerts::{Inbox, Received};
+use farview_integration::process::Answer;
+use farview_model::{Labels, Series};
+use serde_json::json;
+use std::path::Path;
+
+/// Starts a ruler that writes the results of one group to `url`.
+async fn remote_ruler(dir: &Path, rules: &str, query: &Farview, url: &str, inbox: &Inbox) -> Farview {
+    let mut args = rule_arguments(dir, &format!("groups: [{{name: a, rules: [{rules}]}}]"), inbox);
+    args.extend([format!("--query={}", query.url()), format!("--data-dir={}/ruler", dir.display())]);
+    args.push(format!("--remote-write.config={}", json!({"remote_write": [{"url": format!("{url}/api/v1/receive")}]})));
+    args.extend(["--label=ruler=\"a\"".to_owned(), "--restore-ignored-label=tenant_id".to_owned()]);
+    start(dir, "rule", addresses(), &args).await
+}
+
+/// Returns a series with zeros at these times.
+fn zeros(labels: &[(&str, &str)], timestamps: Vec<i64>) -> Series {
+    let labels = Labels::from_pairs(labels.iter().copied());
+    Series { labels, values: vec![0.0; timestamps.len()], timestamps, ..Series::default() }
+}
+
+/// Starts receivers that refuse new series of a metric with the label `id`. Returns them with the URL for remote write.
+async fn refusing(dir: &Path, metric: &str) -> (Farview, String) {
+    let limits = "--receive.limits-config={write: {default: {head_series_limit: 500}}}";
+    let (all, url) = start_all(dir, &["--no-farview.compaction", limits]).await;
+    let flood = (0..1_000).map(|id| zeros(&[("__name__", metric), ("id", &id.to_string())], vec![now()]));
+    push(&url, &Vec::from_iter(flood)).await;
+    let is_refused = |answer: &Answer| [answer.infos(), answer.warnings()].concat().concat().contains("are refused");
+    all.until(&format!("count({metric})"), &[], "the restriction", is_refused).await.unwrap();
+    (all, url)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_range_of_provisional_results_reaches_back_beyond_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = silent_cluster(dir).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    push_zeros(&url, &[("flag", "east")], vec![now()]).await;
+    // The value of the alert is the first time that the second rule has a result for.
+    let rules = "groups: [{name: a, rules: [{record: first, expr: count(flag) * time()}, {record: second, expr: sum(first)},
+        {alert: Oldest, expr: 'min_over_time(second[10m]) and count_over_time(second[10m]) > 3',
+         annotations: {value: '{{ $value | printf \"%.0f\" }}', at: '{{ query \"time()\" | first | value | printf \"%.0f\" }}'}}]}]";
+    let mut ruler = ruler_over(&all, dir, rules, &inbox).await;
+    arrival(&inbox, "Oldest", 0, Received::is_firing).await;
+    ruler.signal("TERM").await.unwrap();
+    ruler.ended().await.unwrap();
+    let stopped = now() / 1_000;
+    ruler.restart().unwrap();
+    let number =
+        |alert: &Received, name: &str| alert.annotations[name].as_str().unwrap_or_default().parse::<i64>().ok();
+    let is_new = |alert: &Received| number(alert, "at") > Some(stopped + 8);
+    arrival(&inbox, "Oldest", 0, |alert| {
+        is_new(alert) && number(alert, "value").is_some_and(|first| first < stopped - 2)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_provisional_result_has_the_tenant_under_which_it_is_stored() {
+    let run = async |flags: &[&str], expected: &str| {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let (all, url) = start_all(dir, &[&["--no-farview.compaction"], flags].concat()).await;
+        let inbox = Inbox::start(None).await.unwrap();
+        push_zeros(&url, &[("flag", "east")], vec![now()]).await;
+        let rules = "{record: total, expr: count(flag), labels: {tenant_id: team}}, {alert: High, expr: total > 0}";
+        let _ruler = remote_ruler(dir, rules, &all, &url, &inbox).await;
+        arrival(&inbox, "High", 0, Received::is_firing).await;
+        push_zeros(&url, &[("up", "west")], Vec::from_iter((10..40).rev().map(|minutes| now() - minutes * 60_000)))
+            .await;
+        let waiting = arrival(&inbox, "High", 0, |alert| alert.annotations["missing_data"].is_string()).await;
+        arrival(&inbox, "High", waiting.arrived + 12_000, Received::is_firing).await;
+        assert!(
+            inbox.named("High").iter().all(|alert| alert.labels["tenant_id"] == expected),
+            "{:#?}",
+            inbox.named("High")
+        );
+    };
+    tokio::join!(run(&["--receive.split-tenant-label-name=tenant_id"], "team"), run(&[], "default-tenant"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_begins_although_its_recorded_series_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = refusing(dir, "level").await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules =
+        "{record: level, expr: vector(1), labels: {id: new}}, {alert: High, expr: 'count_over_time(level[1m]) > 3'}";
+    let _ruler = remote_ruler(dir, rules, &all, &url, &inbox).await;
+    assert_eq!(arrival(&inbox, "High", 0, Received::is_firing).await.labels["id"], "new");
+    assert_eq!(all.query("level > 0", &[]).await.unwrap().vector(), []);
+    let is_stored = |answer: &Answer| !answer.vector().is_empty();
+    all.until("ALERTS{alertname='High'}", &[], "the other results", is_stored).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_survives_a_restart_although_its_state_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = refusing(dir, "ALERTS_FOR_STATE").await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let times = Vec::from_iter((0..20).rev().map(|minutes| now() - minutes * 60_000));
+    push(&url, &[zeros(&[("__name__", "flag"), ("job", "shop"), ("id", "new")], times)]).await;
+    // The first process has a shorter `for`, so that the test need not wait.
+    let rules = |hold: &str| format!("{{alert: Down, expr: 'max by (id) (flag)', for: {hold}}}");
+    let mut ruler = remote_ruler(dir, &rules("1s"), &all, &url, &inbox).await;
+    arrival(&inbox, "Down", 0, Received::is_firing).await;
+    assert_eq!(all.query("ALERTS_FOR_STATE{id='new'}", &[]).await.unwrap().vector(), []);
+    ruler.signal("TERM").await.unwrap();
+    ruler.ended().await.unwrap();
+    let stopped = now();
+    std::fs::remove_dir_all(dir.join("ruler")).unwrap();
+    let _ruler = remote_ruler(dir, &rules("10m"), &all, &url, &inbox).await;
+    arrival(&inbox, "Down", stopped + 2_000, Received::is_firing).await;
+}
