@@ -257,7 +257,14 @@ impl Filling<'_, '_> {
                 return Ok(true);
             }
         }
-        if interval == UNKNOWN_INTERVAL || is_gap(self.range.maxt.saturating_sub(last), interval) {
+        if interval == UNKNOWN_INTERVAL {
+            return Ok(false);
+        }
+        if number == 1 && self.lanes[run.lane].may_be_merged {
+            // It stands for the other replicas, whose first chunks may begin after the range.
+            return Ok(self.range.maxt < due);
+        }
+        if is_gap(self.range.maxt.saturating_sub(last), interval) {
             return Ok(false);
         }
         // A replica has the scrape before its marker. Otherwise, the marker may be the next scrape of this source, sent to another receiver.

@@ -28,6 +28,8 @@ pub(crate) struct Lane<'a> {
     pub(super) decode_partially: bool,
     /// Whether its chunks with fewer replica labels may have [other scrapes](other_scrapes).
     pub(super) has_shares: bool,
+    /// Whether its origin is unknown, so that it may have been merged from the replicas.
+    pub(super) may_be_merged: bool,
     /// See [`List::limits`](super::list::List::limits).
     pub(super) limits: Vec<(TimeRange, i64)>,
 }
@@ -83,6 +85,7 @@ impl<'a> Lane<'a> {
             default_interval,
             decode_partially: false,
             has_shares: false,
+            may_be_merged: false,
             limits: Vec::new(),
         }
     }

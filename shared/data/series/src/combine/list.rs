@@ -51,6 +51,7 @@ impl<'a> List<'a> {
     pub(super) fn lane(&self, default_interval: i64) -> Lane<'a> {
         let mut lane = Lane::of_chunks(&self.chunks, Reading::Average, default_interval);
         lane.has_shares = self.has_shares;
+        lane.may_be_merged = self.source.is_none();
         lane.limits.clone_from(&self.limits);
         lane
     }

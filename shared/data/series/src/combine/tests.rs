@@ -821,6 +821,16 @@ fn a_series_of_a_pair_is_visible_as_long_as_a_replica_has_it_although_blocks_wer
 }
 
 #[test]
+fn a_failed_scrape_after_a_merged_block_ends_no_series_before_another_replica_is_due() {
+    let chunks = [chunk(&scrapes(0, &[])[..50], None), chunk(&[(500, MARKER)], source("a", 0))];
+    for (until, has_ended) in [(501, false), (509, false), (511, true)] {
+        let mut out = Samples::default();
+        SeriesReader::new("", DedupFunc::Fill).read(&chunks, TimeRange::new(0, until * 1_000), &mut out).unwrap();
+        assert_eq!(out.values.last().is_some_and(|value| value.is_nan()), has_ended, "{until}");
+    }
+}
+
+#[test]
 fn a_series_ends_if_other_rulers_have_the_markers_for_its_single_results() {
     let all = [("a", 182, MARKER), ("b", 216, MARKER), ("x", 122, 1.0), ("y", 156, 1.0)];
     let found = read(all.map(|(name, t, value)| chunk(&[(t, value)], source(name, 0))).into(), "");
