@@ -76,7 +76,12 @@ async fn a_provisional_result_has_the_tenant_under_which_it_is_stored() {
         push_zeros(&url, &[("up", "west")], Vec::from_iter((10..40).rev().map(|minutes| now() - minutes * 60_000)))
             .await;
         let waiting = arrival(&inbox, "High", 0, |alert| alert.annotations["missing_data"].is_string()).await;
-        arrival(&inbox, "High", waiting.arrived + 12_000, Received::is_firing).await;
+        arrival(&inbox, "High", waiting.arrived + 6_000, Received::is_firing).await;
+        // The results from before the silence was noticed are corrected when the sender is back.
+        push_zeros(&url, &[("up", "west")], super::bucket::scrapes(now() - 595_000, now())).await;
+        let is_complete = |alert: &Received| alert.annotations["missing_data"].is_null();
+        let complete = arrival(&inbox, "High", now(), is_complete).await;
+        arrival(&inbox, "High", complete.arrived + 6_000, Received::is_firing).await;
         assert!(
             inbox.named("High").iter().all(|alert| alert.labels["tenant_id"] == expected),
             "{:#?}",

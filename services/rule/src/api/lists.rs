@@ -41,7 +41,7 @@ impl ListsMethod {
         for (number, status) in board.own_groups().flat_map(|group| board.rules_of(group)) {
             let entry = &board.book.rules[number];
             if entry.rule.alerting.is_none() && may_write(&entry.rule, matchers) {
-                let is_behind = output.is_behind();
+                let is_behind = output.is_behind() || output.has_refused();
                 let status = status.lock();
                 samples.extend(status.kept.written(0).filter(|_| is_behind).cloned());
                 samples.extend(status.visible.gaps.iter().flat_map(|gap| status.kept.provisional(0, gap)).cloned());
@@ -49,8 +49,10 @@ impl ListsMethod {
             }
         }
         samples.first()?;
-        let added = self.shared.history.added_labels(group?).await.ok()?;
-        encode(&samples, matchers, |labels| Some(output.stored_labels(labels)?.with(&added)))
+        let history = &self.shared.history;
+        let added = history.added_labels(group?).await.ok()?;
+        history.check_conflicts(&samples, output, &added).await;
+        encode(&samples, matchers, |labels| Some(history.with_added(&output.stored_labels(labels)?, &added)))
     }
 
     /// Returns the entry of [`lists::CORRECTED_RESULTS`] for the samples of some times, if it has one.

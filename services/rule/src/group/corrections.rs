@@ -277,9 +277,6 @@ impl RuleRun {
         let entry = self.entry(scope);
         let number = self.number;
         let added = shared.history.added_labels(group).await.ok()?;
-        let stored_labels = |labels: &Labels| Some(shared.output.stored_labels(labels)?.with(&added));
-        let name = Labels::from_pairs([(METRIC_NAME, entry.rule.name.as_str())]);
-        let comparison = Comparison { added: stored_labels(&name).unwrap_or(name) };
         let is_own = |labels: &Labels| {
             let may_have_written = |namesake: &&usize| {
                 let rule = &scope.board.book.rules[**namesake].rule;
@@ -290,6 +287,18 @@ impl RuleRun {
         };
         let stored = stored_results(scope, &entry.rule.name, times).await?;
         let answers = self.uncorrected_answers(scope, times).await?;
+        let name = Labels::from_pairs([(METRIC_NAME, entry.rule.name.as_str())]);
+        if let Some(answer) = answers.iter().flatten().find(|answer| !answer.samples.is_empty() && !added.is_empty()) {
+            let of_rule = Labels::from_pairs(&entry.rule.labels).with(&name);
+            let result = |sample: &Sample| Sample::float(sample.labels.with(&of_rule), sample.t, sample.value);
+            let results = Vec::from_iter(answer.samples.iter().map(result));
+            shared.history.check_conflicts(&results, &shared.output, &added).await;
+        }
+        let stored_labels =
+            |labels: &Labels| Some(shared.history.with_added(&shared.output.stored_labels(labels)?, &added));
+        let common =
+            if shared.history.keeps_sent_labels() { shared.output.stored_labels(&name) } else { stored_labels(&name) };
+        let comparison = Comparison { added: common.unwrap_or(name) };
         let mut missing_inputs = Vec::new();
         let mut has_dropped = false;
         for ((&time, answer), stored) in times.iter().zip(answers).zip(stored) {

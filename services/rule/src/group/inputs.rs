@@ -68,10 +68,8 @@ impl Inputs {
             unreached = Box::pin(scope.shared.history.unreached()).await;
             // They cannot be read when they are needed, because the destination fails then.
             if let Ok(added) = Box::pin(scope.shared.history.added_labels(scope.group())).await {
-                let sent = self.examples.iter().chain(&self.samples);
-                let sent = sent.filter_map(|sample| scope.shared.output.stored_labels(&sample.labels));
-                if let Some(sent) = scope.shared.history.conflict_to_check(sent, &added) {
-                    Box::pin(scope.shared.history.check_conflict(&sent, &added)).await;
+                for results in [&self.examples, &self.samples] {
+                    Box::pin(scope.shared.history.check_conflicts(results, &scope.shared.output, &added)).await;
                 }
             }
         }

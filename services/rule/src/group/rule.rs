@@ -529,7 +529,7 @@ impl RuleRun {
             samples.iter_mut().for_each(|sample| scope.shared.history.save_ignored_labels(sample));
         }
         self.keep_earlier_results(scope, t, &mut samples);
-        let is_behind = scope.shared.output.is_behind() || entry.is_read && scope.shared.output.has_refused();
+        let is_behind = scope.shared.output.is_behind() || scope.shared.output.has_refused();
         let is_wanted = self.is_input_of_rebuild(scope);
         let mut status = self.status.lock();
         let oldest = if is_wanted { 0 } else { status.cursor.unwrap_or(t) - entry.needed_past - LOOKBACK };

@@ -5,13 +5,15 @@
 use super::{History, progress_labels, progress_matchers};
 use crate::book::{GroupEntry, selector_text};
 use crate::client::{Failure, Query};
+use crate::results::output::Output;
 use farview_model::{Labels, METRIC_NAME, Matcher};
+use farview_rules::Sample;
 use std::collections::BTreeMap;
 
 /// The file in `--data-dir` that has the labels for the next process.
 const FILE: &str = "farview-added-labels.json";
 
-/// Time between two [checks](History::check_conflict), in ms.
+/// Time between two [checks](History::check_conflicts), in ms.
 const CHECK_INTERVAL: i64 = 10_000;
 
 /// What happens to a result that has its own value for an added label.
@@ -63,32 +65,31 @@ impl History {
 
     /// Returns the labels that a result gets in the destination.
     pub(crate) fn with_added(&self, sent: &Labels, added: &Labels) -> Labels {
-        if self.conflicts.lock().keeps_sent { added.with(sent) } else { sent.with(added) }
+        if self.keeps_sent_labels() { added.with(sent) } else { sent.with(added) }
     }
 
-    /// Returns the first of the `sent` results that has its own value for an added label, if it is time to [check](Self::check_conflict) one.
-    pub(crate) fn conflict_to_check(&self, mut sent: impl Iterator<Item = Labels>, added: &Labels) -> Option<Labels> {
-        let mut conflicts = self.conflicts.lock();
+    /// Returns whether the destination is known to keep the value that a result has for an added label.
+    pub(crate) fn keeps_sent_labels(&self) -> bool {
+        self.conflicts.lock().keeps_sent
+    }
+
+    /// Finds out whether it does, if one of these results has such a value.
+    pub(crate) async fn check_conflicts(&self, results: &[Sample], output: &Output, added: &Labels) {
         let now = crate::clock::now();
-        if added.is_empty() || conflicts.keeps_sent || now < conflicts.next_check {
-            return None;
+        if added.is_empty() || self.keeps_sent_labels() || now < self.conflicts.lock().next_check {
+            return;
         }
-        let found = sent.find(|sent| sent.with(added) != added.with(sent))?;
-        conflicts.next_check = now + CHECK_INTERVAL;
-        Some(found)
-    }
-
-    /// Finds out whether the destination keeps the value that a result has for an added label.
-    pub(crate) async fn check_conflict(&self, sent: &Labels, added: &Labels) {
-        let own = self.own(&[Matcher::equal(METRIC_NAME, sent.metric_name())]);
-        let text = format!(
-            "count by ({}) ({})",
-            Vec::from_iter(added.iter().map(|(name, _)| format!("{name:?}"))).join(","),
-            selector_text(&own)
-        );
-        let query = Query { lookback: self.outage_tolerance, ..Query::instant("probe", &text, crate::clock::now()) };
-        let Ok(answer) = self.client.query(query).await else { return };
-        self.conflicts.lock().keeps_sent |= answer.samples.iter().any(|stored| added.with(&stored.labels) != *added);
+        let conflicts = |sent: &Labels| sent.with(added) != added.with(sent);
+        let Some(sent) = results.iter().find_map(|one| output.stored_labels(&one.labels).filter(conflicts)) else {
+            return;
+        };
+        self.conflicts.lock().next_check = now + CHECK_INTERVAL;
+        let wanted = sent.iter().filter(|(name, _)| *name == METRIC_NAME || added.get(name).is_some());
+        let matchers = self.own(&Vec::from_iter(wanted.map(|(name, value)| Matcher::equal(name, value))));
+        let text = format!("count({})", selector_text(&matchers));
+        let query = Query { lookback: self.outage_tolerance, ..Query::instant("probe", &text, now) };
+        let is_stored = self.client.query(query).await.is_ok_and(|answer| !answer.samples.is_empty());
+        self.conflicts.lock().keeps_sent |= is_stored;
     }
 
     fn read_added(&self) -> Labels {
