@@ -92,18 +92,24 @@ async fn a_provisional_result_has_the_tenant_under_which_it_is_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_alert_begins_although_its_recorded_series_is_refused() {
+async fn an_alert_begins_and_survives_a_restart_although_its_recorded_series_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let (all, url) = refusing(dir, "level").await;
     let inbox = Inbox::start(None).await.unwrap();
     let rules =
-        "{record: level, expr: vector(1), labels: {id: new}}, {alert: High, expr: 'count_over_time(level[1m]) > 3'}";
-    let _ruler = remote_ruler(dir, rules, &all, &url, &inbox).await;
+        "{record: level, expr: vector(1), labels: {id: new}}, {alert: High, expr: 'count_over_time(level[1m]) > 12'}";
+    let mut ruler = remote_ruler(dir, rules, &all, &url, &inbox).await;
     assert_eq!(arrival(&inbox, "High", 0, Received::is_firing).await.labels["id"], "new");
     assert_eq!(all.query("level > 0", &[]).await.unwrap().vector(), []);
     let is_stored = |answer: &Answer| !answer.vector().is_empty();
     all.until("ALERTS{alertname='High'}", &[], "the other results", is_stored).await.unwrap();
+    ruler.signal("TERM").await.unwrap();
+    ruler.ended().await.unwrap();
+    ruler.restart().unwrap();
+    ruler.ready().await.unwrap();
+    arrival(&inbox, "High", now() + 15_000, Received::is_firing).await;
+    assert!(inbox.named("High").iter().all(Received::is_firing), "{:#?}", inbox.named("High"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

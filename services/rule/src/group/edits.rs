@@ -13,12 +13,16 @@ use super::inputs;
 use super::rule::{Outdated, RuleRun};
 use super::scope::Scope;
 use crate::client::missing_input::MissingInput;
+use crate::clock::now;
 use crate::results::history::Past;
 use crate::status::gaps::Gap;
 use farview_model::Labels;
 use farview_rules::{AffectedResults, Alert, Rule, Sample, carry_over};
 use std::collections::HashSet;
 use std::sync::Arc;
+
+/// Time for which a new rule waits until another ruler tells since when its results are missing, in ms.
+const MAX_UNDATED: i64 = 60_000;
 
 /// Returns in how many of the labels that a rule sets a stored series differs. The `external` labels replace those of the rule.
 fn differences(rule: &Rule, series: &Labels, external: &Labels) -> usize {
@@ -185,7 +189,14 @@ impl RuleRun {
         }
         let reads_new_rule = inputs::reads_new_rule(scope, self.number);
         let schedule = scope.group().schedule;
-        let of_sources = missing_inputs.iter().filter_map(|input| Some(input.endpoint.as_ref()?.since));
+        // A ruler that has not read its past yet announces all times that it could make up. It names the true ones within seconds.
+        let is_young = self.first_time.is_none_or(|first| t - first < MAX_UNDATED);
+        let is_undated = |input: &&MissingInput| {
+            let is_oldest = |until: i64| until < now() - scope.shared.catch_up + MAX_UNDATED;
+            is_young && input.waiting_metric().is_some() && input.delivered_until().is_some_and(is_oldest)
+        };
+        let dated = missing_inputs.iter().filter(|input| !is_undated(input));
+        let of_sources = dated.filter_map(|input| Some(input.endpoint.as_ref()?.since));
         let since = of_sources.chain(inputs::first_waiting(scope, self.number).map(|first| first - 1)).min();
         if let Some((since, pattern)) = since.zip(affected.patterns().first()) {
             let first = schedule.next(since.max(t - scope.shared.catch_up));
@@ -203,6 +214,6 @@ impl RuleRun {
                 self.add_gap(scope, Gap::new(earlier, last, all));
             }
         }
-        self.is_new = reads_new_rule;
+        self.is_new = reads_new_rule || missing_inputs.iter().any(|input| is_undated(&input));
     }
 }

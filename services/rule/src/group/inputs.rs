@@ -224,8 +224,12 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
                     .push(MissingInput::of(RESULTS, format!("earlier results of the rule {name} are not stored yet")));
             }
         } else if has_refused {
-            // They never arrive, so the reader does not wait for them.
+            // They never arrive, so the reader waits only until it can get them from this ruler.
             samples.extend(seen_from.into_iter().flat_map(|first| kept.written(first)).cloned());
+            if input.status.is_rebuilding && (reach > 0 || !input.is_in_group) {
+                let text = format!("the refused results of the rule {name} are being evaluated again");
+                missing_inputs.push(MissingInput::of(RESULTS, text));
+            }
         }
         if first.is_some() && scope.shared.history.recent.is_none() {
             examples.extend(kept.written(i64::MIN).next().cloned());

@@ -6,7 +6,7 @@
 //!
 //! An alert does not end while its data are missing. So if pushed samples ended at 12:00, the evaluation begins an hour before that.
 //!
-//! A ruler that has read its past rebuilds only what that lacks: provisional results, and alerts whose state the destination has refused.
+//! A ruler that has read its past rebuilds only what that lacks: provisional results, and the results and alerts that a receiver has refused.
 
 use super::catch_up::MAX_STEPS;
 use super::evaluation::evaluate;
@@ -20,7 +20,7 @@ use crate::clock::now;
 use crate::results::history::Past;
 use crate::status::gaps::Gap;
 use farview_model::TimeRange;
-use farview_rules::{AffectedResults, RuleState, Strategy, Unknown};
+use farview_rules::{AffectedResults, RuleState, Sample, Strategy, Unknown};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -75,12 +75,14 @@ impl RuleRun {
     pub(super) fn rebuild_unstored(&mut self, scope: &Scope, past: &Past, next: i64) {
         let schedule = scope.group().schedule;
         let entry = self.entry(scope);
-        let (first, last) = if entry.rule.alerting.is_some() {
-            (past.lacks_alerts.then_some(0), schedule.previous(next))
+        let is_alerting = entry.rule.alerting.is_some();
+        let last = if is_alerting { schedule.previous(next) } else { schedule.latest(now()) };
+        let first = if past.lacks_refused {
+            scope.shared.output.note_refusal();
+            (is_alerting || entry.is_read).then_some(0)
         } else {
-            let waiting = self.gaps.iter().find(|gap| !gap.unseen().is_empty());
-            let is_wanted = entry.is_read && scope.group().strategy == Strategy::Auto;
-            (waiting.filter(|_| is_wanted).map(|gap| gap.first), schedule.latest(now()))
+            let is_wanted = !is_alerting && entry.is_read && scope.group().strategy == Strategy::Auto;
+            self.gaps.iter().find(|gap| is_wanted && !gap.unseen().is_empty()).map(|gap| gap.first)
         };
         let needed = schedule.latest(last - entry.needed_past.min(scope.shared.catch_up));
         if let Some(first) = first.map(|first| first.max(needed)).filter(|first| *first < last) {
@@ -113,6 +115,7 @@ impl RuleRun {
         for (time, answer) in times.into_iter().zip(answers) {
             rebuild.next = schedule.next(time);
             let Ok(answer) = answer else { continue };
+            let is_complete = answer.missing.is_empty();
             // Other warnings apply to all times. With them, no alert that has ever begun would end.
             let has_begun =
                 |input: &&MissingInput| is_alerting && input.complete_until < Some(time - scope.group().query_offset);
@@ -126,7 +129,17 @@ impl RuleRun {
                     .evaluate_partly(&scope.context(time), answer.samples, &affected, &mut |_| Ok(Vec::new())),
             };
             if let Some(output) = output.ok().filter(|_| !is_alerting || self.entry(scope).is_read) {
-                self.status.lock().kept.add(time, output.samples, true);
+                let gap = self.gaps.iter().find(|gap| (gap.first..=gap.last).contains(&time));
+                let may_be_refused =
+                    adds_to_past && (gap.is_some() || is_complete) && scope.shared.output.has_refused();
+                let waits = |sample: &Sample| gap.is_some_and(|gap| gap.affected.affects(&sample.labels));
+                let (provisional, written): (Vec<_>, Vec<_>) =
+                    output.samples.into_iter().partition(|sample| !may_be_refused || waits(sample));
+                let kept = &mut self.status.lock().kept;
+                kept.add(time, provisional, true);
+                if !written.is_empty() {
+                    kept.add(time, written, false);
+                }
             }
         }
         if rebuild.next <= last && rebuild.next > next {

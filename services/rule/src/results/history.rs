@@ -174,8 +174,8 @@ pub(crate) struct Past {
     /// The series that have these times.
     pub(crate) marks: Vec<Labels>,
     pub(crate) alerts: Saved,
-    /// Whether the destination has refused the state of some alerts.
-    pub(crate) lacks_alerts: bool,
+    /// Whether a receiver has refused some results, or the state of some alerts.
+    pub(crate) lacks_refused: bool,
     /// The recorded series at the last evaluation and before the gaps, as far as they are known.
     pub(crate) series: Vec<Labels>,
     pub(crate) earlier: EarlierResults,
@@ -452,6 +452,9 @@ impl History {
         } else if edited_at >= past.complete_until() {
             Box::pin(self.query_recorded((book, group), &mut past, until)).await?;
         }
+        if self.recent.is_none() {
+            past.lacks_refused = Box::pin(self.has_refused(group, past.evaluated.unwrap_or(until) - offset)).await?;
+        }
         let own = group.group.rules.iter().filter(|rule| rule.alerting.is_some());
         let names = own.flat_map(|rule| past.former_names(group, &rule.name).into_iter().chain([&*rule.name]));
         let Some(names) = any_of("alertname", names) else { return Ok(past) };
@@ -460,7 +463,6 @@ impl History {
         let range = TimeRange::new(oldest.saturating_sub(self.outage_tolerance).saturating_sub(interval), newest);
         let journal = journal.filter(|recent| oldest >= recent.journal.complete_from());
         past.alerts = self.alerts(journal, &names, range).await?;
-        past.lacks_alerts = self.recent.is_none() && Box::pin(self.has_refused_alerts(&names, newest)).await?;
         if !past.alerts.states.is_empty() {
             let added = Box::pin(self.added_labels(group)).await.unwrap_or_default();
             past.alerts.unstored.extend(added.iter().map(|(name, _)| name.to_owned()));
@@ -604,9 +606,13 @@ impl History {
         })
     }
 
-    /// Returns whether a receiver has refused new series with the state of alerts at a time in ms.
-    async fn has_refused_alerts(&self, names: &Matcher, time: i64) -> Result<bool, Unreadable> {
-        let text = format!("count({})", selector_text(&[Matcher::equal(METRIC_NAME, ALERTS_FOR_STATE), names.clone()]));
+    /// Returns whether a receiver has refused new series of the metrics of a group at a time in ms.
+    async fn has_refused(&self, group: &GroupEntry, time: i64) -> Result<bool, Unreadable> {
+        let rules = group.group.rules.iter();
+        let metrics = rules.map(|rule| if rule.alerting.is_some() { ALERTS_FOR_STATE } else { &*rule.name });
+        let Some(metrics) = any_of(METRIC_NAME, metrics) else { return Ok(false) };
+        // Only the notices are needed.
+        let text = selector_text(&[metrics, Matcher::equal("farview_probe", "none")]);
         let answer = self.client.query(Query::instant("restore", &text, time)).await?;
         Ok(answer.notes.iter().any(|note| farview_storeapi::notice::quotes_refused(note)))
     }

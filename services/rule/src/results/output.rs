@@ -94,7 +94,7 @@ struct Waiting {
     late_from: Option<Instant>,
     /// The times of the results that were dropped in the last outage, in ms.
     lost: Option<TimeRange>,
-    /// The last time at which current results were refused.
+    /// The last time at which results were refused, except for old ones that were out of order.
     refused_at: Option<Instant>,
     /// Whether queries have lacked results while these were waiting here, if that has been tried.
     is_queried: Option<bool>,
@@ -251,6 +251,11 @@ impl Output {
     /// Returns whether queries may lack results that a destination has refused, for example at its limit for series.
     pub(crate) fn has_refused(&self) -> bool {
         self.queues.iter().any(|queue| queue.waiting.lock().refused_at.is_some_and(|time| time.elapsed() < REFUSES_FOR))
+    }
+
+    /// Notes that results of the previous process were refused.
+    pub(crate) fn note_refusal(&self) {
+        self.queues.iter().for_each(|queue| queue.waiting.lock().refused_at = Some(Instant::now()));
     }
 
     /// Returns the time from which queries may lack a series because it waits for remote write, in ms. A journal reports that in its answers.
@@ -417,7 +422,7 @@ impl Queue {
                 Err(WriteError::Temporary(ref error) | WriteError::Refused(ref error)) => {
                     if matches!(written, Err(WriteError::Temporary(_))) {
                         self.waiting.lock().lose(samples);
-                    } else if !is_past {
+                    } else if !is_past || farview_storeapi::notice::quotes_refused(error) {
                         self.waiting.lock().refused_at = Some(Instant::now());
                     }
                     tracing::error!(destination = self.name, error, samples = samples.len(), "dropping results");
