@@ -64,13 +64,15 @@ async fn a_range_of_provisional_results_reaches_back_beyond_a_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_provisional_result_has_the_tenant_under_which_it_is_stored() {
-    let run = async |flags: &[&str], expected: &str| {
+    let run = async |label: &str, flags: &[&str], expected: &str| {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
         let (all, url) = start_all(dir, &[&["--no-farview.compaction"], flags].concat()).await;
         let inbox = Inbox::start(None).await.unwrap();
         push_zeros(&url, &[("flag", "east")], vec![now()]).await;
-        let rules = "{record: total, expr: count(flag), labels: {tenant_id: team}}, {alert: High, expr: total > 0}";
+        let rules = &format!(
+            "{{record: total, expr: count(flag), labels: {{{label}: ops}}}}, {{alert: High, expr: total > 0}}"
+        );
         let _ruler = remote_ruler(dir, rules, &all, &url, &inbox).await;
         arrival(&inbox, "High", 0, Received::is_firing).await;
         push_zeros(&url, &[("up", "west")], Vec::from_iter((10..40).rev().map(|minutes| now() - minutes * 60_000)))
@@ -88,7 +90,11 @@ async fn a_provisional_result_has_the_tenant_under_which_it_is_stored() {
             inbox.named("High")
         );
     };
-    tokio::join!(run(&["--receive.split-tenant-label-name=tenant_id"], "team"), run(&[], "default-tenant"));
+    tokio::join!(
+        run("tenant_id", &["--receive.split-tenant-label-name=tenant_id"], "ops"),
+        run("team", &["--receive.split-tenant-label-name=team"], "ops"),
+        run("tenant_id", &[], "default-tenant")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -131,4 +137,23 @@ async fn an_alert_survives_a_restart_although_its_state_is_refused() {
     std::fs::remove_dir_all(dir.join("ruler")).unwrap();
     let _ruler = remote_ruler(dir, &rules("10m"), &all, &url, &inbox).await;
     arrival(&inbox, "Down", stopped + 2_000, Received::is_firing).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_with_the_label_that_names_its_tenant_survives_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = start_all(dir, &["--no-farview.compaction", "--receive.split-tenant-label-name=team"]).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = "{alert: Down, expr: vector(1), labels: {team: ops}}";
+    let mut ruler = remote_ruler(dir, rules, &all, &url, &inbox).await;
+    let first = arrival(&inbox, "Down", 0, Received::is_firing).await;
+    let is_stored = |answer: &Answer| !answer.vector().is_empty();
+    all.until("count_over_time(ALERTS{tenant_id='ops', team=''}[1m]) > 2", &[], "results", is_stored).await.unwrap();
+    ruler.signal("TERM").await.unwrap();
+    ruler.ended().await.unwrap();
+    std::fs::remove_dir_all(dir.join("ruler")).unwrap();
+    let _ruler = remote_ruler(dir, rules, &all, &url, &inbox).await;
+    let later = arrival(&inbox, "Down", now() + 6_000, Received::is_firing).await;
+    assert_eq!((later.labels, later.starts_at), (first.labels, first.starts_at));
 }

@@ -252,6 +252,12 @@ impl Intake {
         }
         let place = self.stream(tenant, replica)?;
         self.key.clear();
+        // A ruler restores an alert only if its state has all of its labels.
+        let is_state = |(name, value): &(&str, &str)| {
+            *name == farview_model::METRIC_NAME
+                && (*value == "ALERTS_FOR_STATE" || value.starts_with("farview_rule_alert_"))
+        };
+        let split = split.filter(|name| *name == rules.tenants.flags.label_name || !labels.iter().any(is_state));
         let is_own = |(name, _): &&(&str, &str)| Some(*name) != split && replica.iter().all(|(other, _)| other != name);
         put_key(&mut self.key, labels.iter().filter(is_own).copied());
         Ok(match self.key.len() {

@@ -279,7 +279,7 @@ impl farview_bootstrap::App for App {
             is_reached: Default::default(),
             added: Default::default(),
             saved_added: Default::default(),
-            conflicts: Default::default(),
+            tenant_label: Default::default(),
             ignored: rules.ignored_labels.clone(),
             is_divided,
             outage_tolerance,

@@ -51,7 +51,7 @@ impl ListsMethod {
         samples.first()?;
         let history = &self.shared.history;
         let added = history.added_labels(group?).await.ok()?;
-        history.check_conflicts(&samples, output, &added).await;
+        history.find_tenant_label(&samples, output, &added).await;
         encode(&samples, matchers, |labels| Some(history.with_added(&output.stored_labels(labels)?, &added)))
     }
 

@@ -292,12 +292,12 @@ impl RuleRun {
             let of_rule = Labels::from_pairs(&entry.rule.labels).with(&name);
             let result = |sample: &Sample| Sample::float(sample.labels.with(&of_rule), sample.t, sample.value);
             let results = Vec::from_iter(answer.samples.iter().map(result));
-            shared.history.check_conflicts(&results, &shared.output, &added).await;
+            shared.history.find_tenant_label(&results, &shared.output, &added).await;
         }
         let stored_labels =
             |labels: &Labels| Some(shared.history.with_added(&shared.output.stored_labels(labels)?, &added));
         let common =
-            if shared.history.keeps_sent_labels() { shared.output.stored_labels(&name) } else { stored_labels(&name) };
+            if shared.history.has_tenant_label() { shared.output.stored_labels(&name) } else { stored_labels(&name) };
         let comparison = Comparison { added: common.unwrap_or(name) };
         let mut missing_inputs = Vec::new();
         let mut has_dropped = false;

@@ -69,7 +69,7 @@ impl Inputs {
             // They cannot be read when they are needed, because the destination fails then.
             if let Ok(added) = Box::pin(scope.shared.history.added_labels(scope.group())).await {
                 for results in [&self.examples, &self.samples] {
-                    Box::pin(scope.shared.history.check_conflicts(results, &scope.shared.output, &added)).await;
+                    Box::pin(scope.shared.history.find_tenant_label(results, &scope.shared.output, &added)).await;
                 }
             }
         }

@@ -41,7 +41,7 @@ pub(super) async fn write_changes(scope: &Scope, number: usize) {
     let mut changes = corrections.take_changes(first_version);
     corrections.unwritten.take_if(|times| corrections.unchecked.is_none_or(|unchecked| !unchecked.overlaps(*times)));
     for sample in &mut changes {
-        sample.labels = sample.labels.without_pairs(|name, value| added.get(name) == Some(value));
+        sample.labels = shared.history.without_added(&sample.labels, &added);
     }
     shared.output.push(changes, true);
 }

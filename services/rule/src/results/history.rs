@@ -137,7 +137,7 @@ pub(crate) struct History {
     /// Its result in the previous process, or what the results of Thanos show.
     pub(crate) saved_added: OnceLock<Labels>,
     /// See [`Self::with_added`].
-    pub(crate) conflicts: Mutex<added::Conflicts>,
+    pub(crate) tenant_label: Mutex<added::TenantLabel>,
     /// Whether a query service has reached the journal of this process.
     pub(crate) is_reached: AtomicBool,
     /// `--restore-ignored-label`

@@ -2,7 +2,7 @@
 //!
 //! An alert on a recorded series has these labels. It must keep them while the endpoint is down and the ruler attaches the series itself.
 
-use super::{History, progress_labels, progress_matchers};
+use super::{History, any_of, progress_labels, progress_matchers};
 use crate::book::{GroupEntry, selector_text};
 use crate::client::{Failure, Query};
 use crate::results::output::Output;
@@ -13,16 +13,32 @@ use std::collections::BTreeMap;
 /// The file in `--data-dir` that has the labels for the next process.
 const FILE: &str = "farview-added-labels.json";
 
-/// Time between two [checks](History::check_conflicts), in ms.
-const CHECK_INTERVAL: i64 = 10_000;
+/// The first and the longest time between two [searches](History::find_tenant_label) with the results of one metric, in ms.
+const SEARCH_DELAYS: (i64, i64) = (5_000, 3_600_000);
+/// Maximum number of results that a search compares.
+const MAX_COMPARED: usize = 50;
 
-/// What happens to a result that has its own value for an added label.
+/// The label of results from which the destination takes the value of an added label, as receivers do that split requests by tenant.
 #[derive(Default)]
-pub(crate) struct Conflicts {
-    /// Whether it keeps that value. Receivers that take the tenant from a label do that, and all others replace it.
-    keeps_sent: bool,
-    /// In ms.
-    next_check: i64,
+pub(crate) struct TenantLabel {
+    /// Its name in the results, and that of the added label.
+    names: Option<(String, String)>,
+    /// The time of the next search and the delay before it in ms, by the metric and by whether several results were compared.
+    searches: BTreeMap<(String, bool), (i64, i64)>,
+}
+
+/// Returns the names for [`TenantLabel`] if a result that was `sent` is `stored` with one of its own values in an added label.
+fn tenant_label(sent: &Labels, stored: &Labels, added: &Labels) -> Option<(String, String)> {
+    let (to, value) = stored.iter().find(|(name, value)| added.get(name).is_some_and(|usual| usual != *value))?;
+    let is_moved = |(name, own): &(&str, &str)| *own == value && (*name == to || stored.get(name).is_none());
+    let (from, _) = sent.iter().find(is_moved)?;
+    sent.includes(&stored.without(|name| added.get(name).is_some())).then(|| (from.to_owned(), to.to_owned()))
+}
+
+/// Returns labels with the `added` ones, and with the value of the label `from` under the name `to`.
+fn renamed(labels: &Labels, from: &str, to: &str, added: &Labels) -> Labels {
+    let moved = Labels::from_pairs(labels.get(from).map(|value| (to, value)));
+    labels.without(|name| name == from).with(added).with(&moved)
 }
 
 impl History {
@@ -65,31 +81,66 @@ impl History {
 
     /// Returns the labels that a result gets in the destination.
     pub(crate) fn with_added(&self, sent: &Labels, added: &Labels) -> Labels {
-        if self.keeps_sent_labels() { added.with(sent) } else { sent.with(added) }
-    }
-
-    /// Returns whether the destination is known to keep the value that a result has for an added label.
-    pub(crate) fn keeps_sent_labels(&self) -> bool {
-        self.conflicts.lock().keeps_sent
-    }
-
-    /// Finds out whether it does, if one of these results has such a value.
-    pub(crate) async fn check_conflicts(&self, results: &[Sample], output: &Output, added: &Labels) {
-        let now = crate::clock::now();
-        if added.is_empty() || self.keeps_sent_labels() || now < self.conflicts.lock().next_check {
-            return;
+        match &self.tenant_label.lock().names {
+            Some((from, to)) => renamed(sent, from, to, added),
+            None => sent.with(added),
         }
-        let conflicts = |sent: &Labels| sent.with(added) != added.with(sent);
-        let Some(sent) = results.iter().find_map(|one| output.stored_labels(&one.labels).filter(conflicts)) else {
-            return;
-        };
-        self.conflicts.lock().next_check = now + CHECK_INTERVAL;
-        let wanted = sent.iter().filter(|(name, _)| *name == METRIC_NAME || added.get(name).is_some());
-        let matchers = self.own(&Vec::from_iter(wanted.map(|(name, value)| Matcher::equal(name, value))));
-        let text = format!("count({})", selector_text(&matchers));
-        let query = Query { lookback: self.outage_tolerance, ..Query::instant("probe", &text, now) };
-        let is_stored = self.client.query(query).await.is_ok_and(|answer| !answer.samples.is_empty());
-        self.conflicts.lock().keeps_sent |= is_stored;
+    }
+
+    /// Returns the labels with which a series has to be sent to get these `stored` ones.
+    pub(crate) fn without_added(&self, stored: &Labels, added: &Labels) -> Labels {
+        let own = stored.without_pairs(|name, value| added.get(name) == Some(value));
+        match &self.tenant_label.lock().names {
+            Some((from, to)) => renamed(&own, to, from, &Labels::empty()),
+            None => own,
+        }
+    }
+
+    /// Returns whether the destination is known to take the value of an added label from the results.
+    pub(crate) fn has_tenant_label(&self) -> bool {
+        self.tenant_label.lock().names.is_some()
+    }
+
+    /// Finds out whether it does, by looking for some of these results.
+    pub(crate) async fn find_tenant_label(&self, results: &[Sample], output: &Output, added: &Labels) {
+        let mut left = if added.is_empty() { &[] } else { results };
+        while let [first, ..] = left
+            && !self.has_tenant_label()
+        {
+            let metric = first.labels.metric_name();
+            let (own, others) = left.split_at(left.iter().take_while(|one| one.labels.metric_name() == metric).count());
+            left = others;
+            if !self.is_search_due(metric, own.len() > 1) || output.stored_labels(&first.labels).is_none() {
+                continue;
+            }
+            let sent =
+                Vec::from_iter(own.iter().take(MAX_COMPARED).filter_map(|one| output.stored_labels(&one.labels)));
+            let selector = |(name, usual): (&str, &str)| {
+                let values = sent.iter().flat_map(Labels::iter).map(|(_, value)| value).filter(|value| *value != usual);
+                Some(selector_text(&self.own(&[Matcher::equal(METRIC_NAME, metric), any_of(name, values)?])))
+            };
+            let selectors = Vec::from_iter(added.iter().filter_map(selector)).join(" or ");
+            let text = format!("topk({MAX_COMPARED}, {selectors})");
+            let query =
+                Query { lookback: self.outage_tolerance, ..Query::instant("probe", &text, crate::clock::now()) };
+            let Ok(answer) = self.client.query(query).await else { continue };
+            let of_stored = |stored: &Sample| sent.iter().find_map(|sent| tenant_label(sent, &stored.labels, added));
+            if let Some(names) = answer.samples.iter().find_map(of_stored) {
+                self.tenant_label.lock().names = Some(names);
+            }
+        }
+    }
+
+    fn is_search_due(&self, metric: &str, has_several: bool) -> bool {
+        let now = crate::clock::now();
+        let searches = &mut self.tenant_label.lock().searches;
+        let (next, delay) = searches.entry((metric.to_owned(), has_several)).or_default();
+        let is_due = *next <= now;
+        if is_due {
+            *delay = crate::clock::doubled(*delay, SEARCH_DELAYS.1).max(SEARCH_DELAYS.0);
+            *next = now + *delay;
+        }
+        is_due
     }
 
     fn read_added(&self) -> Labels {

@@ -30,7 +30,7 @@ impl History {
             earlier: Arc::clone(&self.earlier),
             added: Default::default(),
             saved_added: Default::default(),
-            conflicts: Default::default(),
+            tenant_label: Default::default(),
             is_reached: Default::default(),
             ignored,
             replica_labels: Vec::new(),
