@@ -38,6 +38,11 @@ async fn query_service(dir: &Path, own: (SocketAddr, SocketAddr), endpoints: &[&
     start(dir, "query", own, &flags).await
 }
 
+/// Returns whether a rule lacks data. Its health stays `ok` if it could still have other results.
+async fn lacks_data(ruler: &Farview, rule: &str) -> bool {
+    shown_rule(ruler, rule).await["lastError"].as_str().is_some_and(|error| error.starts_with("incomplete data:"))
+}
+
 fn ones(first: i64, last: i64) -> impl Iterator<Item = (i64, f64)> {
     scrapes(first, last).into_iter().map(|time| (time, 1.0))
 }
@@ -181,8 +186,7 @@ async fn an_alert_gets_the_incident_that_a_ruler_with_remote_write_records_after
         let began = now();
         push(&url, &[series("", "failed", "a", [(began, 1.0), (began + 5_000, 0.0)].into_iter())]).await;
         query.until("failures", &[], "a notice", |answer| !answer.is_complete()).await.unwrap();
-        let lacks_data = async || shown_rule(&alerts, "Failed").await["health"] != "ok";
-        farview_testkit::until("the alerting rule lacks data", lacks_data).await;
+        farview_testkit::until("the alerting rule lacks data", async || lacks_data(&alerts, "Failed").await).await;
         farview_testkit::until("the incident is over", async || now() > began + 10_000).await;
         recorder.restart().unwrap();
         let alert = arrival(&inbox, "Failed", 0, Received::is_firing).await;
@@ -220,8 +224,7 @@ async fn what_rules_have_read_before_the_outage_of_another_ruler_was_known_is_co
         stopped.kill().await.unwrap();
         let began = now() - offset + 1_000;
         push(&url, &[series("", "began", "a", [(began - 1_000, began as f64 / 1_000.0)].into_iter())]).await;
-        let lacks_data = async || shown_rule(&reader, "age").await["health"] != "ok";
-        farview_testkit::until("the recording rule lacks data", lacks_data).await;
+        farview_testkit::until("the recording rule lacks data", async || lacks_data(&reader, "age").await).await;
         farview_testkit::until("the incidents are over", async || now() - offset > began + 20_000).await;
         stopped.restart().unwrap();
         arrival(&inbox, "Short", 0, Received::is_firing).await;
