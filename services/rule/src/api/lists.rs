@@ -52,7 +52,7 @@ impl ListsMethod {
         let history = &self.shared.history;
         let added = history.added_labels(group?).await.ok()?;
         history.find_tenant_label(&samples, output, &added).await;
-        encode(&samples, matchers, |labels| Some(history.with_added(&output.stored_labels(labels)?, &added)))
+        encode(&samples, matchers, |labels| history.with_added(labels, output, &added))
     }
 
     /// Returns the entry of [`lists::CORRECTED_RESULTS`] for the samples of some times, if it has one.

@@ -294,8 +294,7 @@ impl RuleRun {
             let results = Vec::from_iter(answer.samples.iter().map(result));
             shared.history.find_tenant_label(&results, &shared.output, &added).await;
         }
-        let stored_labels =
-            |labels: &Labels| Some(shared.history.with_added(&shared.output.stored_labels(labels)?, &added));
+        let stored_labels = |labels: &Labels| shared.history.with_added(labels, &shared.output, &added);
         let common =
             if shared.history.has_tenant_label() { shared.output.stored_labels(&name) } else { stored_labels(&name) };
         let comparison = Comparison { added: common.unwrap_or(name) };

@@ -6,7 +6,6 @@ use crate::client::missing_input::{BUCKET, MissingInput, RESULTS};
 use crate::client::{Answer, Failure, Query};
 use crate::status::kept::as_series;
 use crate::status::{Health, RuleStatus, Visible};
-use farview_model::Labels;
 use farview_rules::{AffectedResults, Pattern, Sample, Strategy};
 use farview_storeapi::attached;
 use parking_lot::{Mutex, MutexGuard};
@@ -84,10 +83,8 @@ impl Inputs {
             return Ok(None);
         };
         let added = Box::pin(scope.shared.history.labels_added_to(scope.group(), &sent)).await?;
-        let stored = |labels: &Labels| {
-            Some(scope.shared.history.with_added(&scope.shared.output.stored_labels(labels)?, &added))
-        };
-        let all = as_series(&self.samples, stored);
+        let all =
+            as_series(&self.samples, |labels| scope.shared.history.with_added(labels, &scope.shared.output, &added));
         Ok((!all.is_empty()).then(|| attached::encode(&all)))
     }
 

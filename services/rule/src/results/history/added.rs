@@ -79,12 +79,13 @@ impl History {
         Ok(found.map_or(added, |found| self.saved_added.get_or_init(|| found).clone()))
     }
 
-    /// Returns the labels that a result gets in the destination.
-    pub(crate) fn with_added(&self, sent: &Labels, added: &Labels) -> Labels {
-        match &self.tenant_label.lock().names {
-            Some((from, to)) => renamed(sent, from, to, added),
+    /// Returns the labels that a result gets in the destination, unless it is dropped.
+    pub(crate) fn with_added(&self, result: &Labels, output: &Output, added: &Labels) -> Option<Labels> {
+        let sent = output.stored_labels(result)?;
+        Some(match &self.tenant_label.lock().names {
+            Some((from, to)) => renamed(&sent, from, to, added),
             None => sent.with(added),
-        }
+        })
     }
 
     /// Returns the labels with which a series has to be sent to get these `stored` ones.
