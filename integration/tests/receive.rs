@@ -10,7 +10,7 @@ use farview_integration::{Farview, binary, services};
 use farview_localblock::BlockMeta;
 use farview_model::time::unix_millis;
 use farview_model::{Labels, Matcher, TimeRange};
-use farview_storeapi::{CallOptions, Frame, SelectRequest, StoreClient};
+use farview_storeapi::{CallOptions, Cause, Frame, Notice, PartialResponse, SelectRequest, StoreClient};
 use farview_testkit::dns::DnsServer;
 use farview_testkit::poll;
 use farview_testkit::ports::free;
@@ -596,4 +596,35 @@ async fn exporters_of_the_opentelemetry_sdk_are_understood() {
             all.until(&query, &[], &query, |answer| count(answer) == expected).await.unwrap();
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_query_service_of_thanos_is_warned_of_a_silent_sender_if_it_accepts_partial_responses() {
+    let dir = tempfile::tempdir().unwrap();
+    let write = free().unwrap();
+    let args = [format!("--tsdb.path={}", dir.path().display()), format!("--remote-write.address={write}")];
+    let receiver = start(dir.path(), "receive", &args).await;
+    let stopped = now() - 600_000;
+    let scrapes = Vec::from_iter((0..30).rev().map(|minutes| stopped - minutes * 60_000));
+    crate::rule::push_zeros(&format!("http://{write}"), &[("up", "west")], scrapes).await;
+    // Without Farview's user agent, only the texts count.
+    let missing = async |cluster: &str, partial_response| {
+        let channel = Channel::from_shared(format!("http://{}", receiver.grpc)).unwrap().connect_lazy();
+        let request = SelectRequest::new(TimeRange::ALL, vec![Matcher::equal("cluster", cluster)]);
+        let request = SelectRequest { partial_response, ..request };
+        let frames = StoreClient::new(channel).select(&request, &CallOptions::default()).await.unwrap();
+        let cause = |frame| match frame {
+            Frame::Warning(notice) => Some(Notice::parse(&notice.to_string(), now()).cause),
+            _ => None,
+        };
+        Vec::from_iter(frames.try_collect::<Vec<_>>().await.unwrap().into_iter().filter_map(|one| cause(one.frame)))
+    };
+    let is_warned = async || match &missing("west", PartialResponse::Warn).await[..] {
+        [Cause::Missing(data)] => Ok(data.clone()),
+        other => Err(format!("{other:?}")),
+    };
+    let data = poll("the warning", is_warned).await.unwrap();
+    assert!(data.labels.get("cluster") == Some("west") && data.since < stopped && !data.replica_answers, "{data:?}");
+    assert_eq!(missing("east", PartialResponse::Warn).await, []);
+    assert_eq!(missing("west", PartialResponse::Abort).await, []);
 }

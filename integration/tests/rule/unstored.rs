@@ -25,10 +25,16 @@ fn zeros(labels: &[(&str, &str)], timestamps: Vec<i64>) -> Series {
     Series { labels, values: vec![0.0; timestamps.len()], timestamps, ..Series::default() }
 }
 
+fn set_limit(dir: &Path, series: usize) {
+    std::fs::write(dir.join("limits.yaml"), json!({"write": {"default": {"head_series_limit": series}}}).to_string())
+        .unwrap();
+}
+
 /// Starts receivers that refuse new series of a metric with the label `id`. Returns them with the URL for remote write.
 async fn refusing(dir: &Path, metric: &str) -> (Farview, String) {
-    let limits = "--receive.limits-config={write: {default: {head_series_limit: 500}}}";
-    let (all, url) = start_all(dir, &["--no-farview.compaction", limits]).await;
+    set_limit(dir, 500);
+    let limits = format!("--receive.limits-config-file={}/limits.yaml", dir.display());
+    let (all, url) = start_all(dir, &["--no-farview.compaction", &limits]).await;
     let flood = (0..1_000).map(|id| zeros(&[("__name__", metric), ("id", &id.to_string())], vec![now()]));
     push(&url, &Vec::from_iter(flood)).await;
     let is_refused = |answer: &Answer| [answer.infos(), answer.warnings()].concat().concat().contains("are refused");
@@ -156,4 +162,40 @@ async fn an_alert_with_the_label_that_names_its_tenant_survives_a_restart() {
     let _ruler = remote_ruler(dir, rules, &all, &url, &inbox).await;
     let later = arrival(&inbox, "Down", now() + 6_000, Received::is_firing).await;
     assert_eq!((later.labels, later.starts_at), (first.labels, first.starts_at));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refused_results_that_a_range_needs_are_stored_when_the_limit_is_raised() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = refusing(dir, "level").await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = "{record: level, expr: time(), labels: {id: new}},
+        {alert: High, expr: 'count_over_time(level{id=\"new\"}[1h]) > 5'}";
+    let _ruler = remote_ruler(dir, rules, &all, &url, &inbox).await;
+    let refused_until = arrival(&inbox, "High", 0, Received::is_firing).await.arrived / 1_000;
+    set_limit(dir, 100_000);
+    let early = format!("min_over_time(level{{id='new'}}[1h]) < {refused_until} - 4");
+    all.until(&early, &[], "the refused results", |answer| !answer.vector().is_empty()).await.unwrap();
+    assert!(inbox.named("High").iter().all(Received::is_firing), "{:#?}", inbox.named("High"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_lacks_data_when_its_refused_results_exceed_the_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = refusing(dir, "wide").await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let copy = |number| format!("label_replace(wide{{copy=''}}, 'id', '{number}-$1', 'id', '(.*)')");
+    let copies = Vec::from_iter((0..20).map(copy)).join(" or ");
+    let rules = format!(
+        "{{record: wide, expr: \"{copies}\", labels: {{copy: c}}}}, {{alert: Wide, expr: 'count(max_over_time(wide[1h]))'}}"
+    );
+    let ruler = remote_ruler(dir, &rules, &all, &url, &inbox).await;
+    let has_overflowed = async || {
+        let rules = Answer::get(&ruler.url(), "/api/v1/rules", &[]).await.unwrap().json.to_string();
+        if rules.contains("too many for the memory") { Ok(()) } else { Err(rules) }
+    };
+    farview_testkit::poll("the reader lacks data", has_overflowed).await.unwrap();
+    arrival(&inbox, "Wide", 0, |alert| alert.is_firing() && alert.annotations["missing_data"].is_string()).await;
 }

@@ -148,7 +148,7 @@ pub struct Ledger {
     /// Those that available receivers had then.
     used_volumes: BTreeSet<stored_volumes::VolumeKey>,
     /// By their names.
-    senders: BTreeMap<String, senders::Sender>,
+    senders: farview_storeapi::lateness::Senders,
     /// The senders whose backlogs came too late for rules, as the receivers announce them.
     late_backlogs: Vec<farview_storeapi::SenderInfo>,
     /// The last result of [`Self::find_derived_results`].
@@ -192,7 +192,7 @@ impl Ledger {
             abandoned: Vec::new(),
             recorded_volumes: BTreeMap::new(),
             used_volumes: BTreeSet::new(),
-            senders: BTreeMap::new(),
+            senders: Default::default(),
             late_backlogs: Vec::new(),
             derived_results: BTreeMap::new(),
             expect_for,

@@ -30,8 +30,8 @@ const LIFTED_AFTER: i64 = 10 * 60_000;
 const SPREAD_AFTER: i64 = 10_000;
 /// Time without a refused series after which their sender has probably been corrected, in ms.
 const STOPPED_AFTER: i64 = 60_000;
-/// Time for which answers mention a restriction that has ended, in ms.
-const MENTIONED_FOR: i64 = 3 * 3_600_000;
+/// Time for which answers mention a restriction that has ended, in ms. A starting ruler evaluates refused results of that age again.
+const MENTIONED_FOR: i64 = 7 * 3_600_000;
 /// Number of new series that a restriction admits below the limit: in each round, and at most at once. A corrected sender can so create its
 /// series, while one that is not corrected cannot fill the memory again whenever its earlier series have ended.
 const ALLOWANCE: (u32, u32) = (10, 2_000);

@@ -2,7 +2,7 @@
 
 use crate::config::{Config, JournalFlags, LimitFlags, TenantFlags, WriteFlags};
 use crate::grpc::WriteService;
-use crate::info::{COMPONENT, ReceiverInfo};
+use crate::info::{COMPONENT, ReceiverInfo, all_senders};
 use crate::intake::Rules;
 use crate::members::CommonLabels;
 use crate::memory::Pool;
@@ -22,7 +22,7 @@ use farview_bootstrap::{
 use farview_channels::ClientTlsConfig;
 use farview_config::tls::TlsServerFiles;
 use farview_journal::{Journal, JournalStore, Timing};
-use farview_member::{FOLDER_INTERVAL, JournalSettings, MemberSettings, Membership};
+use farview_member::{FOLDER_INTERVAL, JournalSettings, MemberSettings, Membership, WithLateSenders};
 use farview_model::error::with_causes;
 use farview_objstore::{Bucket, BucketConfig};
 use farview_proto::thanos::exemplars_server::ExemplarsServer;
@@ -354,8 +354,10 @@ impl farview_bootstrap::App for App {
         // In `farview all`, the query service checks the rights for the shared port.
         let admin = admin_routes(Arc::clone(&receiver), access.as_ref().filter(|_| process.shared_routes().is_none()));
         let routes = crate::http::routes(handlers, Arc::clone(&receiver.rules), access, &process.http_metrics);
+        let announcements = all_senders(Arc::clone(&receiver), Arc::clone(&membership.members));
+        let store = WithLateSenders::start(Arc::new(store), announcements, membership.abandoned.clone(), &process);
         let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET);
-        let grpc = farview_member::serve(grpc, Arc::new(store), shards.clone())
+        let grpc = farview_member::serve(grpc, store, shards.clone())
             .add_service(InfoServer::new(ReceiverInfo {
                 receiver: Arc::clone(&receiver),
                 shards,

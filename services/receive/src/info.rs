@@ -5,7 +5,7 @@ use crate::receiver::Receiver;
 use farview_journal::{Journal, JournalTimeline, window_of};
 use farview_model::{Labels, TimeRange};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
-use farview_shards::Shards;
+use farview_shards::{Members, Shards};
 use farview_storeapi::{EndpointInfo, SenderInfo, StoreInfo, TsdbInfo};
 use std::sync::Arc;
 use tonic::{Request, Response, Status, async_trait};
@@ -34,6 +34,22 @@ fn first_sample(journal: &Journal) -> i64 {
     times.map(|(times, _)| times.mint).min().unwrap_or(i64::MIN)
 }
 
+/// Returns the progress of the senders in the slots of this member, and the late backlogs.
+fn own_senders(Receiver { deliveries, .. }: &Receiver) -> Vec<SenderInfo> {
+    let mut senders = deliveries.announced(farview_model::Slots::default()).unwrap_or_default();
+    senders.extend(deliveries.late.announced());
+    senders
+}
+
+/// Returns the announcements of all members. The slots of one member may have only targets that were removed.
+pub(crate) fn all_senders(receiver: Arc<Receiver>, members: Arc<Members>) -> farview_member::Announcements {
+    Box::new(move || {
+        let mut senders = own_senders(&receiver);
+        members.siblings().iter().for_each(|sibling| senders.extend_from_slice(&sibling.info.senders));
+        senders
+    })
+}
+
 #[async_trait]
 impl Info for ReceiverInfo {
     async fn info(&self, request: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
@@ -60,8 +76,7 @@ impl Info for ReceiverInfo {
         shards.inherited = self.inherited.as_ref().map(|state| state.borrow().clone());
         let lost = shards.inherited.as_ref().and_then(farview_storeapi::Inherited::problem);
         let late = deliveries.late.problems(journal.now());
-        let mut senders = deliveries.announced(farview_model::Slots::default()).unwrap_or_default();
-        senders.extend(deliveries.late.announced());
+        let senders = own_senders(&self.receiver);
         let problems = self.labels.problem().into_iter().chain(lost).chain(late).chain(self.receiver.unclear_name());
         // Query services use this answer for some seconds. It must therefore cover the samples that may arrive meanwhile: late ones, and
         // those of new tenants, which match the common labels.

@@ -370,6 +370,9 @@ impl farview_bootstrap::App for App {
         });
         let api =
             Api { board: manager.board(), reloads: requests, external: external.clone(), member: shards.info().member };
+        let waiting = crate::api::info::waiting_results(Arc::clone(&shared), manager.board());
+        let store = store
+            .map(|store| farview_member::WithLateSenders::start(store, waiting, shared.abandoned.clone(), &process));
         let mut grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
             .add_service(InfoServer::new(RulerInfo {
                 shared,

@@ -74,6 +74,8 @@ pub(crate) struct Visible {
     pub(crate) awaits_journal: bool,
     /// The first time that this process has evaluated as the present, in ms.
     pub(crate) first_time: Option<i64>,
+    /// The time of the last refusal whose results have become a gap, in ms.
+    pub(crate) repeated_until: i64,
 }
 
 #[derive(Debug, Default)]

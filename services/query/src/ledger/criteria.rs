@@ -97,11 +97,6 @@ impl EndpointCriteria<'_> {
         metric_names.is_empty() || metric_names.iter().any(|name| self.matches_metric(name))
     }
 
-    /// Reports whether the request selects an alert by its name. A rule that reads all alerts does not wait for them.
-    pub(super) fn names_alert(&self, name: &str) -> bool {
-        self.matchers.iter().any(|one| one.name() == "alertname" && !one.matches("") && one.matches(name))
-    }
-
     /// Reports whether series of this metric may match.
     pub(super) fn matches_metric(&self, name: &str) -> bool {
         self.matchers

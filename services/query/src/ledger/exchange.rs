@@ -1,10 +1,10 @@
 //! Declarations that an endpoint is gone for good, and the expectations that query services share with each other.
 
 use super::record::{Record, State};
-use super::senders::Sender;
 use super::{Api, DECLARATIONS_FOR, Ledger, NOTICE_TIME, elapsed, pseudonym};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange, TimeSet};
+use farview_storeapi::lateness::Senders;
 use farview_storeapi::{Abandoned, EndpointInfo, RuleSet};
 use serde::{Deserialize, Serialize};
 use std::cell::LazyCell;
@@ -48,7 +48,7 @@ pub struct Expectations {
     /// All current addresses, with the ages of those that are newcomers.
     listed: BTreeMap<String, Option<Duration>>,
     /// Their times are those of their samples.
-    senders: BTreeMap<String, Sender>,
+    senders: Senders,
     /// The IDs of the receivers that the records account for.
     #[serde(default, skip_serializing_if = "HashSet::is_empty")]
     seen_receivers: HashSet<String>,
@@ -162,7 +162,7 @@ fn before(now: SystemTime, age: Duration) -> SystemTime {
 impl Ledger {
     /// Returns the reason why [`Self::forget`] would fail.
     pub fn refusal(&self, address: &str) -> Option<Refusal> {
-        if self.senders.contains_key(address) {
+        if self.senders.contains(address) {
             return None;
         }
         let records = self.absent.iter().filter(|record| record.address == address);
@@ -255,7 +255,7 @@ impl Ledger {
             .listed
             .iter()
             .map(|(address, listing)| (address.clone(), listing.is_newcomer.then(|| elapsed(listing.since, now))));
-        let senders = if self.tenant_label.is_none() { self.senders.clone() } else { BTreeMap::new() };
+        let senders = if self.tenant_label.is_none() { self.senders.clone() } else { Senders::default() };
         Expectations {
             gone,
             abandoned,

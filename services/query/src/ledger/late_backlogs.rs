@@ -216,8 +216,7 @@ impl Ledger {
         let is_selected =
             |other: &Labels| excluded.iter().all(|(name, _)| other.get(name).is_some()) && criteria.may_match(other);
         // Rulers announce their waiting results as senders with a metric name.
-        let senders =
-            self.senders.values().map(|other| &other.labels).filter(|labels| labels.get(METRIC_NAME).is_none());
+        let senders = self.senders.labels().filter(|labels| labels.get(METRIC_NAME).is_none());
         let sidecars = self.records().filter(|record| matches!(record.role(), Role::Sidecar | Role::Query));
         let mut rulers = self.records().flat_map(|record| &record.rules).map(|rules| &rules.labels);
         rulers.any(is_selected) || !senders.chain(sidecars.flat_map(|record| record.data.keys())).any(is_selected)

@@ -115,7 +115,10 @@ impl Ledger {
         let mut stopped =
             rules.names.iter().filter(|name| !replicas.iter().any(|other| other.names.contains(*name))).peekable();
         stopped.peek()?;
-        let alert = stopped.clone().find(|name| criteria.names_alert(name)).map(|name| ("alertname", name.as_str()));
+        let alert = stopped
+            .clone()
+            .find(|name| farview_storeapi::lateness::names_alert(criteria.matchers, name))
+            .map(|name| ("alertname", name.as_str()));
         let name = stopped.map(String::as_str).chain([ALERTS]).find(|name| criteria.matches_metric(name))?;
         // A ruler takes a warning with its own labels for one about its journal or its replica. By the metric, it can tell if that is true.
         let needs_metric = criteria.api == Api::Store && !(has_journal && others.is_empty());

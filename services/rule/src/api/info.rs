@@ -40,6 +40,14 @@ pub(crate) struct RulerInfo {
     pub(crate) has_started: OnceCell<()>,
 }
 
+/// Returns the announcements about the results that wait.
+pub(crate) fn waiting_results(
+    shared: Arc<Shared>,
+    board: watch::Receiver<Arc<Board>>,
+) -> farview_member::Announcements {
+    Box::new(move || waiting::results(&board.borrow(), &shared.external, &shared))
+}
+
 impl RulerInfo {
     /// Waits until a restarted ruler knows which times it has missed. Without that backlog, its old results would look current.
     async fn wait_for_past(&self, slots: Slots) {

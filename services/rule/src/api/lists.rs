@@ -41,8 +41,9 @@ impl ListsMethod {
         for (number, status) in board.own_groups().flat_map(|group| board.rules_of(group)) {
             let entry = &board.book.rules[number];
             if entry.rule.alerting.is_none() && may_write(&entry.rule, matchers) {
-                let is_behind = output.is_behind() || output.has_refused();
                 let status = status.lock();
+                let is_behind =
+                    output.is_behind() || crate::group::refused::in_memory(output, entry, &status).is_some();
                 samples.extend(status.kept.written(0).filter(|_| is_behind).cloned());
                 samples.extend(status.visible.gaps.iter().flat_map(|gap| status.kept.provisional(0, gap)).cloned());
                 group = Some(&board.book.groups[entry.group]);

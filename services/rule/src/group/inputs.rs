@@ -1,9 +1,11 @@
 //! Finds out which results of other rules an evaluation lacks, and which [kept](crate::status::kept) ones it sends along with its query.
 
+use super::refused;
 use super::scope::Scope;
 use crate::book::RuleEntry;
 use crate::client::missing_input::{BUCKET, MissingInput, RESULTS};
 use crate::client::{Answer, Failure, Query};
+use crate::results::output::Refusal;
 use crate::status::kept::as_series;
 use crate::status::{Health, RuleStatus, Visible};
 use farview_rules::{AffectedResults, Pattern, Sample, Strategy};
@@ -116,7 +118,7 @@ impl Inputs {
 
 /// A rule whose results another one reads.
 struct Input<'a> {
-    name: &'a str,
+    entry: &'a RuleEntry,
     status: MutexGuard<'a, RuleStatus>,
     is_in_group: bool,
     /// The evaluation time up to which its results are needed, and the last one that the reader may get. In ms.
@@ -151,7 +153,7 @@ fn inputs(scope: &Scope, reader: usize, t: i64, is_present: bool) -> impl Iterat
             let previous = own.schedule.previous(t);
             (status.cursor.filter(|_| takes_older).map_or(previous, |cursor| cursor.min(previous)), previous)
         };
-        Some(Input { name: &producer.rule.name, status, is_in_group, needed, newest })
+        Some(Input { entry: producer, status, is_in_group, needed, newest })
     })
 }
 
@@ -190,11 +192,10 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
     found.reads_results = is_read;
     let unlisted_until =
         scope.shared.history.volume.as_ref().and_then(|volume| volume.unlisted_until(crate::clock::now()));
-    let has_refused = is_read && scope.shared.output.has_refused();
     let Inputs { missing_inputs, samples, examples, corrections, has_unstored, replace_stored, reads_unlisted, .. } =
         &mut found;
     for input in inputs(scope, reader, t, is_present) {
-        let name = input.name;
+        let name = &*input.entry.rule.name;
         let kept = &input.status.kept;
         // The first evaluation time of the input that the query needs, and the first one that it may see.
         let needed_from = input.needed.saturating_sub(t - first.unwrap_or(t)).saturating_sub(reach);
@@ -211,6 +212,20 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
         if let Some(first) = seen_from {
             corrections.extend(input.status.corrections.between(first, input.newest).cloned());
         }
+        let query_offset = scope.board.book.groups[input.entry.group].query_offset;
+        let is_needed = |one: &Refusal| one.times.maxt + query_offset >= needed_from.saturating_sub(LOOKBACK);
+        if refused::are_missing(
+            &scope.shared.output,
+            input.entry,
+            &input.status,
+            needed_from.saturating_sub(query_offset),
+            query_offset,
+        ) {
+            let text = format!(
+                "a receiver has refused results of the rule {name} at a limit, and they are too many for the memory"
+            );
+            missing_inputs.push(MissingInput::of(RESULTS, text));
+        }
         if is_output_behind {
             let count = samples.len();
             samples.extend(seen_from.into_iter().flat_map(|first| kept.written(first)).cloned());
@@ -220,8 +235,9 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
                 missing_inputs
                     .push(MissingInput::of(RESULTS, format!("earlier results of the rule {name} are not stored yet")));
             }
-        } else if has_refused {
-            // They never arrive, so the reader waits only until it can get them from this ruler.
+        } else if refused::in_memory(&scope.shared.output, input.entry, &input.status)
+            .is_some_and(|one| is_needed(&one))
+        {
             samples.extend(seen_from.into_iter().flat_map(|first| kept.written(first)).cloned());
             if input.status.is_rebuilding && (reach > 0 || !input.is_in_group) {
                 let text = format!("the refused results of the rule {name} are being evaluated again");
@@ -313,7 +329,10 @@ pub(super) fn unseen(scope: &Scope, reader: usize, t: i64) -> Vec<MissingInput> 
     let unseen = inputs(scope, reader, t, true).filter(|input| input.status.visible.is_unseen);
     unseen
         .map(|input| {
-            MissingInput::of(RESULTS, format!("queries do not return the results of the rule {}; {cure}", input.name))
+            MissingInput::of(
+                RESULTS,
+                format!("queries do not return the results of the rule {}; {cure}", input.entry.rule.name),
+            )
         })
         .collect()
 }

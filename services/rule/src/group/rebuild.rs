@@ -11,6 +11,7 @@
 use super::catch_up::MAX_STEPS;
 use super::evaluation::evaluate;
 use super::inputs;
+use super::refused;
 use super::rule::{Rebuild, RuleRun};
 use super::scope::Scope;
 use crate::book::MAX_NEEDED_PAST;
@@ -18,6 +19,7 @@ use crate::client::missing_input::{MISSED, MissingInput};
 use crate::client::{Failure, Query};
 use crate::clock::now;
 use crate::results::history::Past;
+use crate::results::output::Refusal;
 use crate::status::gaps::Gap;
 use farview_model::TimeRange;
 use farview_rules::{AffectedResults, RuleState, Sample, Strategy, Unknown};
@@ -78,7 +80,6 @@ impl RuleRun {
         let is_alerting = entry.rule.alerting.is_some();
         let last = if is_alerting { schedule.previous(next) } else { schedule.latest(now()) };
         let first = if past.lacks_refused {
-            scope.shared.output.note_refusal();
             (is_alerting || entry.is_read).then_some(0)
         } else {
             let is_wanted = !is_alerting && entry.is_read && scope.group().strategy == Strategy::Auto;
@@ -86,6 +87,15 @@ impl RuleRun {
         };
         let needed = schedule.latest(last - entry.needed_past.min(scope.shared.catch_up));
         if let Some(first) = first.map(|first| first.max(needed)).filter(|first| *first < last) {
+            if past.lacks_refused {
+                let times = TimeRange::new(first - scope.group().query_offset, last - scope.group().query_offset);
+                scope
+                    .shared
+                    .output
+                    .refusals
+                    .lock()
+                    .add(refused::metric(entry), Refusal { times, at: now(), is_at_limit: true });
+            }
             self.rebuild_times(first, last, Vec::new(), true);
         }
     }
@@ -130,8 +140,8 @@ impl RuleRun {
             };
             if let Some(output) = output.ok().filter(|_| !is_alerting || self.entry(scope).is_read) {
                 let gap = self.gaps.iter().find(|gap| (gap.first..=gap.last).contains(&time));
-                let may_be_refused =
-                    adds_to_past && (gap.is_some() || is_complete) && scope.shared.output.has_refused();
+                let refusal = refused::in_memory(&scope.shared.output, self.entry(scope), &self.status.lock());
+                let may_be_refused = adds_to_past && (gap.is_some() || is_complete) && refusal.is_some();
                 let waits = |sample: &Sample| gap.is_some_and(|gap| gap.affected.affects(&sample.labels));
                 let (provisional, written): (Vec<_>, Vec<_>) =
                     output.samples.into_iter().partition(|sample| !may_be_refused || waits(sample));

@@ -3,6 +3,7 @@
 use super::evaluation::evaluate;
 use super::inputs::{self, Inputs, LOOKBACK};
 use super::other_rulers;
+use super::refused;
 use super::scope::Scope;
 use super::sent::SentAlerts;
 use super::visibility::Visibility;
@@ -93,7 +94,11 @@ pub(crate) struct RuleRun {
     /// The time up to which the data have arrived that the last query lacked, if all of them are those of senders. In ms.
     pub(super) delivered_until: Option<i64>,
     /// The last time whose results the destination has lost and that has become a gap, in ms.
-    lost_until: i64,
+    pub(super) lost_until: i64,
+    /// See [`Visible::repeated_until`].
+    pub(super) repeated_until: i64,
+    /// The time without a refusal after which it sends [refused](super::refused) results again, in ms.
+    pub(super) repeat_delay: i64,
     /// The states with which gaps begin, by their first times.
     pub(super) replays: HashMap<i64, RuleState>,
     /// The time since which it waits for the state that another process has left, in ms.
@@ -163,6 +168,8 @@ impl RuleRun {
             affected_by_query: AffectedResults::default(),
             delivered_until: None,
             lost_until: 0,
+            repeated_until: 0,
+            repeat_delay: 0,
             replays: HashMap::new(),
             new_since: Some(now()),
             first_time: None,
@@ -529,10 +536,12 @@ impl RuleRun {
             samples.iter_mut().for_each(|sample| scope.shared.history.save_ignored_labels(sample));
         }
         self.keep_earlier_results(scope, t, &mut samples);
-        let is_behind = scope.shared.output.is_behind() || scope.shared.output.has_refused();
+        let is_behind = scope.shared.output.is_behind();
         let is_wanted = self.is_input_of_rebuild(scope);
         let mut status = self.status.lock();
         let oldest = if is_wanted { 0 } else { status.cursor.unwrap_or(t) - entry.needed_past - LOOKBACK };
+        let refusal = refused::in_memory(&scope.shared.output, entry, &status);
+        let is_behind = is_behind || refusal.is_some_and(|one| one.times.maxt + scope.group().query_offset >= oldest);
         // Another ruler may read any recorded series.
         if entry.is_read || is_behind && entry.rule.alerting.is_none() {
             status.kept.add(t, samples.clone(), false);
@@ -583,6 +592,7 @@ impl RuleRun {
                 is_new: self.is_new,
                 awaits_journal: self.awaits_journal(),
                 first_time: self.first_time,
+                repeated_until: self.repeated_until,
             };
         }
     }
@@ -645,7 +655,7 @@ impl RuleRun {
             // The state of the alerts has to be stored, or it would soon be too old for a restore.
             scope.shared.output.push(self.state.abort(&scope.context(cursor)).samples, true);
         }
-        let has_lost = self.add_lost_results(scope);
+        let has_lost = self.add_lost_results(scope) | self.add_refused_results(scope);
         self.add_late_backlogs(scope);
         let expired = self.gaps.expire(schedule.next(t - self.memory(scope) - 1));
         self.outdated.take_if(|_| self.gaps.is_empty());
@@ -658,21 +668,6 @@ impl RuleRun {
         if has_changed || has_skipped || has_lost || !expired.is_empty() {
             self.publish();
         }
-    }
-
-    /// Makes a gap of the results that did not fit into the queue of their destination. Returns whether there are new ones.
-    fn add_lost_results(&mut self, scope: &Scope) -> bool {
-        let group = scope.group();
-        let lost = scope.shared.output.lost().filter(|_| self.state.rule().alerting.is_none());
-        let Some((lost, (first_time, cursor))) = lost.zip(self.first_time.zip(self.cursor())) else { return false };
-        let first = group.schedule.next(self.lost_until.max(lost.mint - 1).max(first_time - 1));
-        let last = group.schedule.latest(lost.maxt + group.query_offset).min(cursor);
-        if first > last {
-            return false;
-        }
-        self.lost_until = last;
-        self.add_gap(scope, Gap::new(first, last, AffectedResults::total(MISSED)));
-        true
     }
 
     /// Counts an interval in which the rule could not be evaluated.

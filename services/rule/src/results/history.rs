@@ -453,7 +453,8 @@ impl History {
             Box::pin(self.query_recorded((book, group), &mut past, until)).await?;
         }
         if self.recent.is_none() {
-            past.lacks_refused = Box::pin(self.has_refused(group, past.evaluated.unwrap_or(until) - offset)).await?;
+            past.lacks_refused =
+                Box::pin(self.has_refused((book, group), past.evaluated.unwrap_or(until) - offset)).await?;
         }
         let own = group.group.rules.iter().filter(|rule| rule.alerting.is_some());
         let names = own.flat_map(|rule| past.former_names(group, &rule.name).into_iter().chain([&*rule.name]));
@@ -606,14 +607,16 @@ impl History {
         })
     }
 
-    /// Returns whether a receiver has refused new series of the metrics of a group at a time in ms.
-    async fn has_refused(&self, group: &GroupEntry, time: i64) -> Result<bool, Unreadable> {
+    /// Returns whether a receiver has refused new series of the metrics of a group at a time in ms, or in the past that its rules need then.
+    async fn has_refused(&self, (book, group): (&Book, &GroupEntry), time: i64) -> Result<bool, Unreadable> {
         let rules = group.group.rules.iter();
         let metrics = rules.map(|rule| if rule.alerting.is_some() { ALERTS_FOR_STATE } else { &*rule.name });
         let Some(metrics) = any_of(METRIC_NAME, metrics) else { return Ok(false) };
         // Only the notices are needed.
         let text = selector_text(&[metrics, Matcher::equal("farview_probe", "none")]);
-        let answer = self.client.query(Query::instant("restore", &text, time)).await?;
+        let needed = book.rules[group.rules.clone()].iter().map(|entry| entry.needed_past).max().unwrap_or(0);
+        let lookback = needed.min(crate::book::MAX_NEEDED_PAST) + 5 * 60_000;
+        let answer = self.client.query(Query { lookback, ..Query::instant("restore", &text, time) }).await?;
         Ok(answer.notes.iter().any(|note| farview_storeapi::notice::quotes_refused(note)))
     }
 

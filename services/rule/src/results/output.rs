@@ -1,7 +1,9 @@
 //! Stores the results. They wait in memory while their destination fails, so that evaluation and alerts go on.
 
+mod refusals;
 mod remote_write;
 
+pub(crate) use refusals::{Refusal, Refusals};
 pub(crate) use remote_write::{RemoteWrite, RemoteWriteFile};
 
 use crate::metrics::Metrics;
@@ -14,6 +16,7 @@ use farview_journal::{Batch, Journal, window_of};
 use farview_model::{Labels, TimeRange, is_stale_nan};
 use farview_rules::Sample;
 use farview_siblings::{Kind, Need};
+use futures::StreamExt;
 use parking_lot::Mutex;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use std::collections::{BTreeMap, HashSet, VecDeque};
@@ -26,8 +29,8 @@ use tokio::time::{Instant, sleep};
 const BEHIND_AFTER: Duration = Duration::from_secs(3);
 /// Time in which queries get the results after the destination has caught up.
 const VISIBLE_WITHIN: Duration = Duration::from_secs(20);
-/// Time after a refused request in which rules do not expect to find all results in queries.
-const REFUSES_FOR: Duration = Duration::from_mins(10);
+/// Maximum number of requests at a time for the metrics that a destination refuses.
+const CONCURRENT_REQUESTS: usize = 8;
 /// Maximum time for which results wait for an endpoint of remote write.
 const MAX_WAIT: Duration = Duration::from_hours(1);
 /// Dropped results that are further apart belong to different outages, in ms.
@@ -69,6 +72,8 @@ struct Queue {
     stored: watch::Sender<Ticket>,
     /// The reason why the last write has failed.
     problem: Mutex<Option<Problem>>,
+    /// The results that any queue has had refused, except for old ones that were out of order.
+    refusals: Arc<Mutex<Refusals>>,
 }
 
 /// The results of one evaluation.
@@ -94,8 +99,6 @@ struct Waiting {
     late_from: Option<Instant>,
     /// The times of the results that were dropped in the last outage, in ms.
     lost: Option<TimeRange>,
-    /// The last time at which results were refused, except for old ones that were out of order.
-    refused_at: Option<Instant>,
     /// Whether queries have lacked results while these were waiting here, if that has been tried.
     is_queried: Option<bool>,
 }
@@ -128,6 +131,7 @@ pub(crate) struct Output {
     queues: Vec<Arc<Queue>>,
     last: Mutex<Ticket>,
     stored: watch::Sender<Ticket>,
+    pub(crate) refusals: Arc<Mutex<Refusals>>,
 }
 
 impl Destination {
@@ -150,6 +154,7 @@ impl Output {
     ) -> Self {
         let max_bytes = max_bytes / all.len().max(1);
         let stored = watch::Sender::default();
+        let refusals = Arc::default();
         let start = |(name, destination): (String, Destination)| {
             let labels = [("destination", name.clone())];
             let queue = Arc::new(Queue {
@@ -163,6 +168,7 @@ impl Output {
                 pending: metrics.pending_bytes.get_or_create_owned(&labels),
                 stored: stored.clone(),
                 problem: Mutex::default(),
+                refusals: Arc::clone(&refusals),
             });
             let own = Arc::clone(&queue);
             process.tasks.spawn("results", move |stop| async move {
@@ -171,7 +177,7 @@ impl Output {
             });
             queue
         };
-        Self { queues: all.into_iter().map(start).collect(), last: Mutex::default(), stored }
+        Self { queues: all.into_iter().map(start).collect(), last: Mutex::default(), stored, refusals }
     }
 
     /// Queues samples, unless there are none. They are written in the order of the calls.
@@ -246,16 +252,6 @@ impl Output {
     pub(crate) fn is_behind(&self) -> bool {
         self.queues.iter().all(|queue| queue.is_behind())
             || self.queues.iter().any(|queue| queue.is_behind() && queue.waiting.lock().is_queried == Some(true))
-    }
-
-    /// Returns whether queries may lack results that a destination has refused, for example at its limit for series.
-    pub(crate) fn has_refused(&self) -> bool {
-        self.queues.iter().any(|queue| queue.waiting.lock().refused_at.is_some_and(|time| time.elapsed() < REFUSES_FOR))
-    }
-
-    /// Notes that results of the previous process were refused.
-    pub(crate) fn note_refusal(&self) {
-        self.queues.iter().for_each(|queue| queue.waiting.lock().refused_at = Some(Instant::now()));
     }
 
     /// Returns the time from which queries may lack a series because it waits for remote write, in ms. A journal reports that in its answers.
@@ -373,27 +369,48 @@ impl Queue {
 
     async fn run(&self) {
         loop {
-            let Some(Entry { samples: mut batch, mut ended, arrived, ticket, is_past }) = self.take() else {
+            let Some(Entry { samples: mut batch, ended, arrived, ticket, is_past }) = self.take() else {
                 self.arrived.notified().await;
                 continue;
             };
             drop_replaced_markers(&mut batch);
-            let length = match &self.destination {
-                Destination::Journal(..) => MAX_BATCH.0,
-                Destination::Remote(remote) => remote.max_samples,
-            };
-            for samples in batch.chunks(length).chain(batch.is_empty().then_some(&[][..])) {
-                let ended = std::mem::take(&mut ended);
-                let counter =
-                    if self.write(samples, &ended, arrived, is_past).await { &self.written } else { &self.dropped };
-                counter.inc_by(samples.len() as u64);
-            }
+            let refused = self.take_refused_metrics(&mut batch);
+            self.write_all(&batch, ended, arrived, is_past).await;
+            let write =
+                |samples: Vec<Sample>| async move { self.write_all(&samples, Vec::new(), arrived, is_past).await };
+            futures::stream::iter(refused).for_each_concurrent(CONCURRENT_REQUESTS, write).await;
             self.stored.send_modify(|stored| *stored = ticket.max(*stored));
             if let Destination::Journal(journal, _) = &self.destination
                 && !self.is_behind()
             {
                 journal.release_held().await;
             }
+        }
+    }
+
+    /// Removes the samples of each metric whose last request was refused. Requests of their own show which of these metrics were the reason.
+    fn take_refused_metrics(&self, batch: &mut Vec<Sample>) -> Vec<Vec<Sample>> {
+        let refusals = self.refusals.lock();
+        let is_remote = matches!(self.destination, Destination::Remote(_));
+        let mut by_metric: BTreeMap<String, Vec<Sample>> = BTreeMap::new();
+        for sample in batch.extract_if(.., |sample| is_remote && refusals.is_refused(sample.labels.metric_name())) {
+            by_metric.entry(sample.labels.metric_name().to_owned()).or_default().push(sample);
+        }
+        by_metric.into_values().collect()
+    }
+
+    /// Writes samples in requests of the allowed size.
+    async fn write_all(&self, samples: &[Sample], mut ended: Vec<OldSeries>, arrived: Instant, is_past: bool) {
+        let length = match &self.destination {
+            Destination::Journal(..) => MAX_BATCH.0,
+            Destination::Remote(remote) => remote.max_samples,
+        };
+        let has_only_markers = samples.is_empty() && !ended.is_empty();
+        for samples in samples.chunks(length).chain(has_only_markers.then_some(&[][..])) {
+            let ended = std::mem::take(&mut ended);
+            let counter =
+                if self.write(samples, &ended, arrived, is_past).await { &self.written } else { &self.dropped };
+            counter.inc_by(samples.len() as u64);
         }
     }
 
@@ -409,7 +426,12 @@ impl Queue {
                 written.as_ref().err().map(|(WriteError::Temporary(text) | WriteError::Refused(text))| text.clone());
             Problem::update(&mut self.problem.lock(), error, crate::clock::now());
             match written {
-                Ok(()) => return true,
+                Ok(()) => {
+                    if matches!(self.destination, Destination::Remote(_)) {
+                        self.refusals.lock().note_accepted(samples, crate::clock::now());
+                    }
+                    return true;
+                }
                 Err(WriteError::Temporary(ref error))
                     if arrived.elapsed() < MAX_WAIT || matches!(self.destination, Destination::Journal(..)) =>
                 {
@@ -420,10 +442,11 @@ impl Queue {
                     delay = farview_model::backoff(delay, 1, RETRY_DELAYS.1);
                 }
                 Err(WriteError::Temporary(ref error) | WriteError::Refused(ref error)) => {
+                    let is_at_limit = farview_storeapi::notice::quotes_refused(error);
                     if matches!(written, Err(WriteError::Temporary(_))) {
                         self.waiting.lock().lose(samples);
-                    } else if !is_past || farview_storeapi::notice::quotes_refused(error) {
-                        self.waiting.lock().refused_at = Some(Instant::now());
+                    } else if !is_past || is_at_limit {
+                        self.refusals.lock().add_request(samples, is_at_limit, crate::clock::now());
                     }
                     tracing::error!(destination = self.name, error, samples = samples.len(), "dropping results");
                     return false;

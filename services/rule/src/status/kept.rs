@@ -35,6 +35,8 @@ pub(crate) struct Kept {
     samples: usize,
     /// The last time whose results were removed although they may not be stored.
     pub(crate) lost_until: Option<i64>,
+    /// The last time whose results were removed for any reason, unless they were provisional.
+    pub(crate) removed_until: Option<i64>,
 }
 
 impl Kept {
@@ -56,7 +58,10 @@ impl Kept {
         let limit = MAX_SAMPLES.min(MAX_FOR_OTHERS / shared_by);
         if !is_behind {
             let last = self.evaluations.back().map_or(0, |last| last.t);
-            self.evaluations.retain(|one| one.is_provisional || last - one.t <= RECENT);
+            let is_stored = |one: &Evaluation| !one.is_provisional && last - one.t > RECENT;
+            let removed = self.evaluations.iter().rfind(|one| is_stored(one)).map(|one| one.t);
+            self.removed_until = self.removed_until.max(removed);
+            self.evaluations.retain(|one| !is_stored(one));
             self.samples = self.evaluations.iter().map(|one| one.samples.len()).sum();
             self.lost_until = None;
         }
@@ -67,6 +72,7 @@ impl Kept {
             }
             self.samples -= first.samples.len();
             self.lost_until = self.lost_until.max(Some(first.t).filter(|_| is_behind && !first.is_provisional));
+            self.removed_until = self.removed_until.max(Some(first.t).filter(|_| !first.is_provisional));
             self.evaluations.pop_front();
         }
     }

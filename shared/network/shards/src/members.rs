@@ -3,8 +3,9 @@
 use crate::{Division, Shards};
 use farview_channels::{Channel, ServicePeers};
 use farview_model::Slots;
-use farview_storeapi::ShardsInfo;
+use farview_storeapi::{EndpointInfo, ShardsInfo};
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -24,6 +25,8 @@ pub struct Sibling {
     pub slots: Slots,
     /// Its whole announcement.
     pub shards: ShardsInfo,
+    /// Its answer to the Info API.
+    pub info: Arc<EndpointInfo>,
     /// The connection to it.
     pub channel: Channel,
 }
@@ -71,8 +74,14 @@ impl Members {
             let shards = live.identity.shards.as_ref().filter(|shards| shards.group == group)?;
             let name = shards.member.clone();
             let address = peer.address().to_string();
-            let sibling =
-                Sibling { name, address, slots: shards.slots, shards: shards.clone(), channel: live.channel.clone() };
+            let sibling = Sibling {
+                name,
+                address,
+                slots: shards.slots,
+                shards: shards.clone(),
+                info: Arc::clone(&live.identity),
+                channel: live.channel.clone(),
+            };
             Some((live.identity.instance_id.clone(), sibling))
         });
         // A member may answer at an IPv4 and at an IPv6 address.

@@ -13,6 +13,7 @@
 //! - [`fingerprints`] has client and server for the hashes by which query services validate cached answers.
 //! - [`attached`] encodes the series that a ruler sends along with a query.
 //! - [`corrections`] names the series by which a ruler with remote write tells of wrong results.
+//! - [`lateness`] decides whether a sender of pushed samples is silent or behind.
 //! - [`notice`] writes and reads the messages about missing data.
 //! - [`status`] defines the mapping between kinds of errors and gRPC codes.
 
@@ -32,6 +33,7 @@ mod holding;
 pub mod info;
 pub mod inventory;
 mod labels;
+pub mod lateness;
 pub mod lists;
 mod missing;
 pub mod notice;

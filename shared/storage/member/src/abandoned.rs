@@ -28,6 +28,11 @@ impl AbandonedList {
         self.entries.lock().clone()
     }
 
+    /// Returns the time at which a sender was last declared gone, in Unix ms.
+    pub(crate) fn declared_at(&self, name: &str) -> Option<i64> {
+        self.entries.lock().iter().filter(|one| one.address == name).map(|one| one.declaration).max()
+    }
+
     /// Adds entries at a time in Unix ms.
     pub fn add(&self, new: impl IntoIterator<Item = Abandoned>, now: i64) {
         let mut entries = self.entries.lock();

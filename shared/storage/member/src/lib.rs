@@ -1,10 +1,12 @@
 //! Makes a service a member of a journal: opens the buckets, finds the other members, and starts the tasks. Receivers and rulers use it.
 
 mod abandoned;
+mod late_senders;
 mod state;
 mod volume;
 
 pub use abandoned::AbandonedList;
+pub use late_senders::{Announcements, WithLateSenders};
 pub use volume::wal::{mark_read as mark_log_read, unread as unread_log};
 pub use volume::way_back::leave_for_thanos;
 
@@ -344,11 +346,12 @@ async fn keep_opening(journal: &Journal) {
 }
 
 /// Adds the gRPC services by which query services and other members read the journal.
-pub fn serve(grpc: GrpcServerBuilder, store: Arc<JournalStore>, shards: Shards) -> GrpcServerBuilder {
+pub fn serve(grpc: GrpcServerBuilder, api: Arc<WithLateSenders>, shards: Shards) -> GrpcServerBuilder {
+    let store = Arc::clone(&api.store);
     let budget = Budget::root("the memory for aggregations", LEAF_BYTES);
     let limits = LeafLimits { concurrency: LEAF_CONCURRENCY, budget, request_bytes: LEAF_BYTES, timeout: LEAF_TIMEOUT };
     grpc.add_service(JournalServer::new(JournalService(Arc::clone(store.journal()))))
         .add_service(fingerprints::server(Arc::new(JournalTimeline::new(Arc::clone(&store), shards))))
         .add_service(LeafService::server(Arc::<JournalStore>::clone(&store), limits))
-        .add_service(StoreServer::new(store))
+        .add_service(StoreServer::new(api))
 }

@@ -1,0 +1,39 @@
+//! Gives the readers of a rule the results that the destination has refused, and stores these again when it accepts them.
+//!
+//! For example, a receiver refuses a new series of `level` from 12:00 to 12:20. An alert on `avg_over_time(level[6h])` gets it from the
+//! [kept](crate::status::kept) results. Soon after 12:20, these times [become a gap](super::lost_results), and are evaluated and sent again.
+//!
+//! The invariant: a reader finds a refused result in the destination or in memory, or it lacks data.
+
+use crate::book::RuleEntry;
+use crate::clock::now;
+use crate::results::output::{Output, Refusal};
+use crate::status::RuleStatus;
+use farview_rules::ALERTS;
+
+/// Time after a refusal for which results stay in memory although they were sent again, in ms. They may be refused again.
+pub(super) const KEPT_FOR: i64 = 15 * 60_000;
+
+/// Returns the metric that readers of a rule select.
+pub(super) fn metric(entry: &RuleEntry) -> &str {
+    if entry.rule.alerting.is_some() { ALERTS } else { &entry.rule.name }
+}
+
+/// Returns the refusals for which a rule keeps its results in memory.
+pub(crate) fn in_memory(output: &Output, entry: &RuleEntry, status: &RuleStatus) -> Option<Refusal> {
+    output.refusals.lock().after(metric(entry), status.visible.repeated_until.min(now() - KEPT_FOR))
+}
+
+/// Returns whether results of a rule were refused at a limit, and are neither stored nor in memory. `from` is the time of the first sample that
+/// a reader needs, and `query_offset` that of the rule. Both are in ms.
+pub(super) fn are_missing(
+    output: &Output,
+    entry: &RuleEntry,
+    status: &RuleStatus,
+    from: i64,
+    query_offset: i64,
+) -> bool {
+    let refusal = output.refusals.lock().after(metric(entry), status.visible.repeated_until);
+    let needed = refusal.filter(|one| one.is_at_limit && one.times.maxt >= from).map(|one| one.times.mint.max(from));
+    needed.is_some_and(|first| status.kept.removed_until.is_some_and(|last| last - query_offset >= first))
+}
