@@ -46,7 +46,8 @@ pub struct Samples {
     /// The windows of downsampled data in the time that was read, sorted by time. The last one can end after that time, and then has
     /// no sample. Samples without a window are raw.
     pub windows: Vec<Window>,
-    /// Whether the samples of several sources were all used, although two servers may have scraped them. Receivers that take turns have such times.
+    /// Whether the samples of several sources were all used, although two servers may have scraped them. Receivers that take turns have such times,
+    /// and so does a series that begins between two merged blocks.
     pub may_have_two_servers: bool,
     /// See [`Samples::spare_histogram`].
     pub spare: Spare,
@@ -79,8 +80,9 @@ impl Samples {
     pub fn two_servers_info(func: &str) -> Option<String> {
         matches!(func, "sum_over_time" | "count_over_time").then(|| {
             format!(
-                "{func} counts twice if two servers have scraped this series: either they look like receivers that take turns and need \
-                 a replica label, or the range has too few samples to show the scrape interval"
+                "{func} counts twice if two servers have scraped this series: they look like receivers that take turns and need \
+                 a replica label, or the range has too few samples to show the scrape interval, or one scrape counts twice because the \
+                 series begins or ends between two merged blocks"
             )
         })
     }

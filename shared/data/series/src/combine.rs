@@ -12,6 +12,7 @@
 //! The invariant: the result has each scrape once, if any source has it. The sources of pushed series may be copies or shares instead of
 //! replicas, so [`receivers`], [`copies`] and [`shares`] unite these first.
 
+pub(crate) mod boundaries;
 mod columns;
 mod copies;
 mod few_samples;
@@ -71,7 +72,7 @@ pub(crate) fn combine_chunks(
     {
         let is_filled = match &lists[1..] {
             others if patch::may_have_due_scrape(&out.timestamps, others, range)? => false,
-            [second] => patch::fill_gaps(out, &ends, second, range, counter)?,
+            [second] if !first.may_be_share => patch::fill_gaps(out, &ends, second, range, counter)?,
             _ => lane::is_complete(out, range),
         };
         if is_filled {
@@ -80,7 +81,9 @@ pub(crate) fn combine_chunks(
             keep(out, wanted);
             return Ok(());
         }
-        lanes.push(Lane::of_columns(Columns::of_samples(std::mem::take(out)), &ends, default_interval));
+        let mut lane = Lane::of_columns(Columns::of_samples(std::mem::take(out)), &ends, default_interval);
+        lane.may_be_share = first.may_be_share;
+        lanes.push(lane);
     }
     let unknown = lists.iter().filter(|list| list.source.is_none()).count();
     for list in &lists[lanes.len()..] {

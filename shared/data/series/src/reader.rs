@@ -2,6 +2,7 @@
 
 mod deltas;
 
+use crate::combine::boundaries::may_have_scrape_twice;
 use crate::combine::combine_chunks;
 use crate::combine::order::lists;
 use crate::combine::windows::{Sources, single};
@@ -42,7 +43,13 @@ impl SeriesReader {
     pub fn read(&self, chunks: &[AggrChunk], range: TimeRange, out: &mut Samples) -> Result<(), ChunkError> {
         let within = |range| self.within(chunks, range);
         if !chunks.iter().any(AggrChunk::is_downsampled) {
-            return self.read_wanted(within(range), range, out);
+            self.read_wanted(within(range), range, out)?;
+            let may_be_merged =
+                |chunk: &AggrChunk| chunk.source.as_ref().is_none_or(|source| source.replica.is_empty());
+            if matches!(self.reading, Reading::Count | Reading::Sum) && within(range).any(may_be_merged) {
+                out.may_have_two_servers |= may_have_scrape_twice(out, range);
+            }
+            return Ok(());
         }
         if self.reading != Reading::Counter || !chunks.iter().any(deltas::begins_with_one) {
             return self.read_downsampled(chunks, range, out);

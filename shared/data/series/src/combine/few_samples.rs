@@ -10,13 +10,13 @@
 
 use super::lane::UNKNOWN_INTERVAL;
 use super::list::List;
-use crate::{AggrChunk, Source};
+use crate::AggrChunk;
 use smallvec::SmallVec;
 
 /// The usual intervals of rules are multiples of this one, in ms.
 const RULE_INTERVAL: i64 = 15_000;
 /// Time for which a sample is current by default, in ms. Scrape intervals are almost always shorter.
-const LOOKBACK: i64 = 5 * 60_000;
+pub(super) const LOOKBACK: i64 = 5 * 60_000;
 
 /// Returns the interval in ms. It is very long if nothing shows it.
 pub(super) fn interval(lists: &[List<'_>]) -> i64 {
@@ -58,8 +58,7 @@ fn distances(lists: &[List<'_>]) -> SmallVec<[i64; 8]> {
 
 /// Returns the shortest distance between the samples if they are results of a rule, in ms.
 fn of_evaluations(lists: &[List<'_>]) -> Option<i64> {
-    let is_ruler = |source: &Source| source.replica.iter().any(|(name, value)| Source::is_ruler_label(name, value));
-    let has_ruler = lists.iter().any(|list| list.source.is_some_and(is_ruler));
+    let has_ruler = lists.iter().any(List::is_of_ruler);
     let unit = if has_ruler { 1_000 } else { are_single(lists).then_some(RULE_INTERVAL)? };
     let distances = distances(lists);
     let shortest = distances.iter().copied().min().filter(|shortest| shortest % unit == 0)?;

@@ -1,6 +1,7 @@
 //! Chooses the samples of the first source, and fills its gaps with samples of the next ones.
 
 use super::columns::is_stale_marker;
+use super::few_samples::LOOKBACK;
 use super::lane::{Lane, Position, UNKNOWN_INTERVAL, between_scrapes, due_after, is_edge_gap};
 use super::nearby::is_gap;
 use super::pairs::JITTER;
@@ -39,7 +40,16 @@ pub(super) fn choose(lanes: &mut [Lane<'_>], range: TimeRange) -> Result<Vec<Run
     }
     let mut filling = Filling { lanes, range, runs: Vec::new() };
     filling.fill(0, Window { from: range.mint, to: range.maxt })?;
-    Ok(filling.runs)
+    let Filling { lanes, mut runs, .. } = filling;
+    // A gap at the end was filled beyond the range.
+    while let Some(run) = runs.last_mut() {
+        let times = &lanes[run.lane].columns.samples.timestamps[run.range.clone()];
+        run.range.end = run.range.start + times.partition_point(|t| *t <= range.maxt);
+        if runs.pop_if(|run| run.range.is_empty()).is_none() {
+            break;
+        }
+    }
+    Ok(runs)
 }
 
 impl Filling<'_, '_> {
@@ -59,7 +69,11 @@ impl Filling<'_, '_> {
         let mut last = lane.before(window.from)?;
         loop {
             let lane = &mut self.lanes[number];
-            let (markers, next) = lane.next(last)?;
+            let (markers, mut next) = lane.next(last)?;
+            if lane.may_be_share && last.is_some() {
+                // Another receiver may have the next scrape, and has not sent it because it is after the range.
+                next.take_if(|next| lane.columns.time(next.at) > self.range.maxt);
+            }
             let begin = last.map_or(self.range.mint, |position| lane.columns.time(position.at));
             let end = next.map_or(self.range.maxt, |position| lane.columns.time(position.at));
             let is_gap = !markers.is_empty()
@@ -124,6 +138,10 @@ impl Filling<'_, '_> {
         let last = last.map(time);
         let next = next.map(time);
         let markers: Vec<(Position, i64)> = markers.iter().map(|position| (*position, time(*position))).collect();
+        // Only the later samples show whether the series ends, and so whether the first source has missed a scrape.
+        let decided_at =
+            markers.first().filter(|_| number == 0 && last.is_some()).map(|(_, t)| t.saturating_add(interval));
+        let window = Window { to: window.to.max(decided_at.unwrap_or(i64::MIN)), ..window };
         let mut from = window.from.max(last.map_or(self.range.mint, |last| last.saturating_add(near + 1)));
         let to = window.to.min(next.map_or(i64::MAX, |next| next.saturating_sub(near + 1)));
         for &(position, t) in &markers {
@@ -258,7 +276,8 @@ impl Filling<'_, '_> {
             }
         }
         if interval == UNKNOWN_INTERVAL {
-            return Ok(false);
+            // The next scrape of a server can be after the range. A ruler may have been replaced by the one with the marker.
+            return Ok(self.lanes[run.lane].is_of_server && self.range.maxt.saturating_sub(last) <= LOOKBACK);
         }
         if number == 1 && self.lanes[run.lane].may_be_merged {
             // It stands for the other replicas, whose first chunks may begin after the range.

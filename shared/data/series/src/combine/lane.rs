@@ -30,6 +30,10 @@ pub(crate) struct Lane<'a> {
     pub(super) has_shares: bool,
     /// Whether its origin is unknown, so that it may have been merged from the replicas.
     pub(super) may_be_merged: bool,
+    /// Whether other receivers may have some of its scrapes.
+    pub(super) may_be_share: bool,
+    /// Whether it is a known replica, and no ruler.
+    pub(super) is_of_server: bool,
     /// See [`List::limits`](super::list::List::limits).
     pub(super) limits: Vec<(TimeRange, i64)>,
 }
@@ -86,6 +90,8 @@ impl<'a> Lane<'a> {
             decode_partially: false,
             has_shares: false,
             may_be_merged: false,
+            may_be_share: false,
+            is_of_server: false,
             limits: Vec::new(),
         }
     }

@@ -20,6 +20,8 @@ pub(crate) struct List<'a> {
     pub(super) is_slow: bool,
     /// Whether it has the chunks of a source with fewer replica labels too, as a [share](super::shares).
     pub(super) has_shares: bool,
+    /// Whether receivers that divide series have some samples of this one.
+    pub(super) may_be_share: bool,
     /// See [`Samples::may_have_two_servers`](farview_model::Samples::may_have_two_servers).
     pub(crate) may_have_two_servers: bool,
     /// The times at which it may be a [share](super::shares::limit_intervals), each with the longest possible scrape interval in ms.
@@ -40,6 +42,7 @@ impl<'a> List<'a> {
             interval: None,
             is_slow: false,
             has_shares: false,
+            may_be_share: false,
             may_have_two_servers: false,
             limits: Vec::new(),
             is_merged: false,
@@ -52,8 +55,14 @@ impl<'a> List<'a> {
         let mut lane = Lane::of_chunks(&self.chunks, Reading::Average, default_interval);
         lane.has_shares = self.has_shares;
         lane.may_be_merged = self.source.is_none();
+        lane.may_be_share = self.may_be_share;
+        lane.is_of_server = self.source.is_some() && !self.is_of_ruler();
         lane.limits.clone_from(&self.limits);
         lane
+    }
+
+    pub(super) fn is_of_ruler(&self) -> bool {
+        self.source.is_some_and(|source| source.replica.iter().any(|(name, value)| Source::is_ruler_label(name, value)))
     }
 
     /// Returns whether a receiver of Thanos has stored some of its chunks.

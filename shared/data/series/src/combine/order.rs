@@ -32,6 +32,8 @@ pub(crate) fn lists<'a>(chunks: impl Iterator<Item = &'a AggrChunk>) -> SmallVec
     lists.extend(unknown::lists(&unknown));
     if lists.len() > 1 {
         receivers::unite(&mut lists);
+        let is_divided = lists.iter().any(|list| list.is_of_thanos_receiver() || receivers::has_receiver_label(list));
+        lists.iter_mut().for_each(|list| list.may_be_share = is_divided);
         shares::label_merged(&mut lists);
         shares::limit_intervals(&mut lists);
         shares::unite(&mut lists);

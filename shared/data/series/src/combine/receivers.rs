@@ -26,7 +26,7 @@ fn is_of_receiver((name, value): (&str, &str)) -> bool {
     Source::is_receiver_label(name, value)
 }
 
-fn has_receiver_label(list: &List<'_>) -> bool {
+pub(super) fn has_receiver_label(list: &List<'_>) -> bool {
     list.source.is_some_and(|source| source.replica.iter().any(is_of_receiver))
 }
 

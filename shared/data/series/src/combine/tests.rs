@@ -820,6 +820,99 @@ fn a_series_of_a_pair_is_visible_as_long_as_a_replica_has_it_although_blocks_wer
     }
 }
 
+/// Returns the scrapes every 30 s of a series that exists at these times, and its stale marker.
+fn scrapes_while(exists: Range<i64>, phase: i64) -> Vec<(i64, f64)> {
+    let times = (exists.start..exists.end + 30).filter(|t| t % 30 == phase);
+    let times = times.filter(|t| exists.contains(t) || exists.contains(&(t - 30)));
+    times.map(|t| (t, if exists.contains(&t) { 1.0 } else { MARKER })).collect()
+}
+
+fn read_until(chunks: &[AggrChunk], func: &str, range: Range<i64>) -> Samples {
+    let mut chunks = chunks.to_vec();
+    chunks.sort_by_key(|chunk| chunk.mint);
+    let mut out = Samples::default();
+    let range = TimeRange::new(range.start * 1_000, range.end * 1_000);
+    SeriesReader::new(func, DedupFunc::Fill).read(&chunks, range, &mut out).unwrap();
+    out
+}
+
+fn count_values(samples: &Samples) -> usize {
+    samples.values.iter().filter(|value| !value.is_nan()).count()
+}
+
+#[test]
+fn a_series_at_a_boundary_of_merged_blocks_has_no_more_samples_than_a_replica_or_says_so() {
+    const BOUNDARY: i64 = 7_200;
+    let blocks = [TimeRange::new(0, BOUNDARY * 1_000 - 1), TimeRange::new(BOUNDARY * 1_000, 2 * BOUNDARY * 1_000)];
+    let lives = (BOUNDARY - 70..BOUNDARY + 70)
+        .step_by(3)
+        .flat_map(|t| [t..t + 30, t..t + 47, t..t + 75, t..t + 600, t - 600..t]);
+    for (life, phases) in lives.flat_map(|life| (0..100).map(move |phases| (life.clone(), phases))) {
+        let replicas = [("a", phases / 10 * 3), ("b", phases % 10 * 3 + 1)]
+            .map(|(name, phase)| (name, scrapes_while(life.clone(), phase)));
+        let most = replicas.iter().map(|(_, all)| all.len() - 1).max().unwrap();
+        for merged in 1..=2 {
+            let block = |(number, range): (usize, &TimeRange)| {
+                let own = |(name, all): &(&str, Vec<(i64, f64)>)| {
+                    let inside = Vec::from_iter(all.iter().copied().filter(|(t, _)| range.contains(t * 1_000)));
+                    (!inside.is_empty()).then(|| chunk(&inside, source(name, 0)))
+                };
+                let mut chunks = Vec::from_iter(replicas.iter().filter_map(own));
+                chunks.sort_by_key(|chunk| chunk.mint);
+                if number < merged {
+                    combine_replicas(&chunks, DedupFunc::Fill, *range).unwrap().chunks
+                } else {
+                    chunks
+                }
+            };
+            let chunks = Vec::from_iter(blocks.iter().enumerate().flat_map(block));
+            let found = read_until(&chunks, "count_over_time", 0..2 * BOUNDARY);
+            assert!(
+                count_values(&found) <= most || found.may_have_two_servers,
+                "{replicas:?} {merged}: {:?}",
+                pairs(&found)
+            );
+        }
+    }
+    for begin in BOUNDARY - 100..BOUNDARY + 100 {
+        let of_one_server = [chunk(&scrapes_while(begin..begin + 90, 7), None)];
+        assert!(!read_until(&of_one_server, "count_over_time", 0..2 * BOUNDARY).may_have_two_servers, "{begin}");
+    }
+}
+
+#[test]
+fn the_last_scrape_of_a_series_counts_once_wherever_the_range_ends() {
+    for (scrapes, phase) in [1, 2, 20].into_iter().flat_map(|scrapes| (1..30).map(move |phase| (scrapes, phase))) {
+        let end = 600 + scrapes * 30;
+        let chunks =
+            [("a", 0), ("b", phase)].map(|(name, phase)| chunk(&scrapes_while(600..end, phase), source(name, 0)));
+        for until in end - 30..end + 60 {
+            let found = read_until(&chunks, "count_over_time", 0..until);
+            assert_eq!(count_values(&found) as i64, scrapes, "{phase} {until}: {:?}", pairs(&found));
+        }
+    }
+}
+
+#[test]
+fn a_scrape_that_another_receiver_has_after_the_range_is_no_gap() {
+    let of_thanos = |sender: &str, times: Vec<i64>| {
+        pushed(Some(&[("prometheus_replica", sender), ("receive_replica", "0")]), times.into_iter().map(|t| t * 1_000))
+    };
+    let first = Vec::from_iter((1..600).step_by(15).filter(|t| *t != 301));
+    let chunks = [of_thanos("a", first), of_thanos("b", Vec::from_iter((10..600).step_by(15)))];
+    for until in 290..299 {
+        assert_eq!(read_until(&chunks, "count_over_time", until - 59..until).len(), 4, "{until}");
+    }
+}
+
+#[test]
+fn a_failed_scrape_of_a_rarely_scraped_target_does_not_hide_the_other_replica() {
+    let chunks = [chunk(&[(1_000, MARKER)], source("a", 0)), chunk(&[(893, 1.0)], source("b", 0))];
+    for until in [1_000, 1_100, 1_192] {
+        assert_eq!(pairs(&read_until(&chunks, "", until - 300..until)), [(893, 1.0)], "{until}");
+    }
+}
+
 #[test]
 fn a_failed_scrape_after_a_merged_block_ends_no_series_before_another_replica_is_due() {
     let chunks = [chunk(&scrapes(0, &[])[..50], None), chunk(&[(500, MARKER)], source("a", 0))];
