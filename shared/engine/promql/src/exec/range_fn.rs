@@ -196,7 +196,7 @@ impl Findings {
         ];
         notes.into_iter().filter(|(found, _)| *found).for_each(|(_, note)| note.add(to, argument));
         if self.borders_on_gap {
-            let cause = "its range begins or ends in or beside a gap in downsampled data";
+            let cause = "its range begins, ends or has few samples beside a gap in downsampled data";
             to.info(argument, format!("the growth of a counter is an estimate where {cause}"));
         }
         if self.ignored_histograms {

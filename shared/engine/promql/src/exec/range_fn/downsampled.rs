@@ -12,6 +12,12 @@ use std::sync::Arc;
 /// Number of windows in a range from which on the totals at its ends are always interpolated. The total of a window is up to one scrape older
 /// than its end, which matters in shorter ranges.
 const LONG_RANGE: i64 = 6;
+/// Number of windows on each side of one that may show the scrape interval.
+const INTERVAL_FROM: usize = 8;
+/// With fewer raw samples in a range, their unknown times around a gap change the extrapolation by much.
+const FEW_SAMPLES: f64 = 50.0;
+/// A longer mean distance between samples is more likely a gap than a scrape interval, in seconds.
+const MAX_INTERVAL: f64 = 120.0;
 
 /// Returns whether this module evaluates a function. The others treat downsampled samples like raw ones.
 pub(super) fn is_weighted(function: RangeFn) -> bool {
@@ -107,15 +113,26 @@ fn follows_gap(all: &[Weight], at: usize) -> bool {
     })
 }
 
-/// Returns whether the windows beside the sample `at` have a gap between them, or together lack half of the samples of a window.
+/// Returns whether the windows beside the sample `at` have a gap between them, or together lack a quarter of the samples of a window.
 fn lacks_samples_around(all: &[Weight], at: usize) -> bool {
     let around = |distance: usize| all.iter().take(at + distance + 1).skip(at.saturating_sub(distance));
     let windows = |distance| around(distance).filter(|one| one.resolution == all[at].resolution);
     let length = |one: &Weight| seconds(one.span.mint, one.span.maxt);
-    let intervals = windows(3).filter(|one| one.scrapes > 1.0).map(|one| length(one) / (one.scrapes - 1.0));
+    let intervals = windows(INTERVAL_FROM).filter(|one| one.scrapes > 1.0).map(|one| length(one) / (one.scrapes - 1.0));
     let interval = intervals.fold(f64::INFINITY, f64::min);
     let lacking: f64 = windows(1).map(|one| (length(one) - one.scrapes * interval).max(0.0)).sum();
-    follows_gap(all, at) || follows_gap(all, at + 1) || lacking >= seconds(0, all[at].resolution) / 2.0
+    follows_gap(all, at)
+        || follows_gap(all, at + 1)
+        || lacking >= seconds(0, all[at].resolution) / 4.0
+        || are_all_incomplete(windows(INTERVAL_FROM), interval)
+}
+
+/// Returns whether windows do not confirm the shortest scrape `interval` that one of them shows, in seconds. That one may lack scrapes too.
+fn are_all_incomplete<'a>(windows: impl Iterator<Item = &'a Weight> + Clone, interval: f64) -> bool {
+    let with_distances = windows.filter(|one| one.scrapes > 1.0);
+    let is_complete = |one: &&Weight| (one.scrapes + 1.0) * interval >= 0.95 * seconds(one.span.mint, one.span.maxt);
+    let needed = if interval > MAX_INTERVAL { 3 } else { 2 };
+    with_distances.clone().count() > 1 && with_distances.filter(is_complete).count() < needed
 }
 
 /// Returns whether a range with these samples begins in a gap, so that the growth within its first window is unknown, or most of the time in which it has
@@ -128,7 +145,15 @@ fn begins_in_gap(all: &[Weight], within: &Range<usize>) -> bool {
         && (is_brief || own.iter().any(|weight| weight.scrapes > 1.0))
 }
 
-/// Returns whether an end of the range of step `k` is in or beside a gap. The times and values of the samples in these windows are unknown, and
+/// Returns whether a range has few samples, and a gap between two of its windows or within one.
+fn is_sparse(all: &[Weight], within: &Range<usize>) -> bool {
+    let has_gap = |one: &Weight| seconds(one.span.mint, one.span.maxt) / one.scrapes > MAX_INTERVAL;
+    let with_previous = &all[within.start.saturating_sub(1)..within.end];
+    count(&all[within.clone()]) < FEW_SAMPLES
+        && (with_previous.iter().any(has_gap) || within.clone().skip(1).any(|at| follows_gap(all, at)))
+}
+
+/// Returns whether an end of the range of step `k` is in or beside a gap, or the range has few samples around one. The times and values of the samples in these windows are unknown, and
 /// decide whether the range has the growth across that gap.
 fn borders_on_gap(task: &Task, k: usize, all: &[Weight], within: Range<usize>) -> bool {
     let end = task.windows.end(k);
@@ -140,7 +165,10 @@ fn borders_on_gap(task: &Task, k: usize, all: &[Weight], within: Range<usize>) -
         is_cut && (lacks_samples_around(all, at) || precedes_gap(at) && all[at].interval().is_some())
     };
     !within.is_empty()
-        && (begins_in_gap(all, &within) || is_uncertain(within.start, start) || is_uncertain(within.end, end))
+        && (is_sparse(all, &within)
+            || begins_in_gap(all, &within)
+            || is_uncertain(within.start, start)
+            || is_uncertain(within.end, end))
 }
 
 /// Estimates the time of the first sample in the window `at` after a gap, from the scrape interval in the windows around it. In ms.
@@ -255,8 +283,9 @@ fn interpolated(
     let from = from.unwrap_or_else(|| total(first));
     let to = to.unwrap_or_else(|| total(last));
     let beyond = |distance: f64| if exists_throughout { distance } else { distance.min(interval / 2.0) };
-    let covered =
-        Covered { sampled: seconds(start, end) - before - after, to_start: beyond(before), to_end: beyond(after) };
+    // The last seconds of a series can have the growth of a whole scrape.
+    let sampled = (seconds(start, end) - before - after).max(if exists_throughout { 0.0 } else { interval });
+    let covered = Covered { sampled, to_start: beyond(before), to_end: beyond(after) };
     let growth = (to - from) * covered.not_below_zero(to - from, from).factor();
     let growth = if task.function == RangeFn::Rate { growth / seconds(start, end) } else { growth };
     (growth.is_finite() && growth >= 0.0).then_some((used, growth))
@@ -328,24 +357,25 @@ fn factor(
     let end = task.windows.end(k);
     let start = end.saturating_sub(task.windows.range);
     let sampled = seconds(first.span.maxt, last.span.maxt);
-    let interval = sampled / (last.total - first.total).max(1.0);
-    let beyond = |distance: f64| if distance < interval * 1.1 { distance } else { interval / 2.0 };
     let before = seconds(start, first.span.mint);
     let starts_in_gap = first.has_unknown_start() && before > 0.0;
+    let next = windows.get(windows.partition_point(|window| window.t <= end));
+    let after = seconds(last.span.maxt, end);
+    let ends_in_gap = after > 0.0 && next.is_none_or(|next| next.span.mint > end);
+    // A window beside a gap lacks scrapes, so it does not show the scrape interval.
+    let intervals = [first.interval().filter(|_| !starts_in_gap), last.interval().filter(|_| !ends_in_gap)];
+    let scraped = between_scrapes(first, last, intervals);
+    let interval = scraped / (last.total - first.total).max(1.0);
+    let beyond = |distance: f64| if distance < interval * 1.1 { distance } else { interval / 2.0 };
     // A single scrape after a long gap is the start of the series, and has no growth in its window.
     let is_first_scrape =
         starts_in_gap && first.scrapes <= 1.0 && before >= interval * 1.1 && task.function.is_counter();
     let to_start = beyond(before) + if is_first_scrape { 0.0 } else { seconds(first.span.mint, first.span.maxt) };
-    let next = windows.get(windows.partition_point(|window| window.t <= end));
-    let after = seconds(last.span.maxt, end);
-    let ends_in_gap = after > 0.0 && next.is_none_or(|next| next.span.mint > end);
     let to_end = if ends_in_gap { beyond(after) } else { after };
-    // A window beside a gap lacks scrapes, so it does not show the scrape interval.
-    let intervals = [first.interval().filter(|_| !starts_in_gap), last.interval().filter(|_| !ends_in_gap)];
     let covered = Covered { sampled, to_start, to_end };
     let factor = match task.function {
         RangeFn::Delta => (to_start + sampled + to_end) / (last.middle(end) - first.middle(end)),
-        _ => covered.not_below_zero(change, first_value).factor() * sampled / between_scrapes(first, last, intervals),
+        _ => covered.not_below_zero(change, first_value).factor() * sampled / scraped,
     };
     let factor = if task.function == RangeFn::Rate { factor / seconds(start, end) } else { factor };
     factor.is_finite().then_some(factor)
