@@ -194,8 +194,32 @@ async fn an_alert_lacks_data_when_its_refused_results_exceed_the_memory() {
     let ruler = remote_ruler(dir, &rules, &all, &url, &inbox).await;
     let has_overflowed = async || {
         let rules = Answer::get(&ruler.url(), "/api/v1/rules", &[]).await.unwrap().json.to_string();
-        if rules.contains("too many for the memory") { Ok(()) } else { Err(rules) }
+        if rules.contains("the memory does not have them") { Ok(()) } else { Err(rules) }
     };
     farview_testkit::poll("the reader lacks data", has_overflowed).await.unwrap();
     arrival(&inbox, "Wide", 0, |alert| alert.is_firing() && alert.annotations["missing_data"].is_string()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refused_results_reach_their_readers_after_a_restart_beside_a_silent_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = refusing(dir, "level").await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let minutes = |range: std::ops::Range<i64>| Vec::from_iter(range.rev().map(|minutes| now() - minutes * 60_000));
+    push_zeros(&url, &[("up", "west")], minutes(10..40)).await;
+    push_zeros(&url, &[("flag", "east")], minutes(0..10)).await;
+    all.until("up", &[], "a warning about the sender", |answer| !answer.warnings().is_empty()).await.unwrap();
+    // Only the evaluation after the restart gives results for the times before the first start.
+    let rules = "{record: level, expr: 'max by (cluster) (flag)', labels: {id: new}},
+        {alert: Running, expr: 'count_over_time(level{id=\"new\"}[2m]) > 3'},
+        {alert: Rebuilt, expr: 'count_over_time(level{id=\"new\"}[2m]) > 110'}";
+    let mut ruler = remote_ruler(dir, rules, &all, &url, &inbox).await;
+    arrival(&inbox, "Running", 0, Received::is_firing).await;
+    ruler.signal("TERM").await.unwrap();
+    ruler.ended().await.unwrap();
+    let stopped = now();
+    ruler.restart().unwrap();
+    let rebuilt = arrival(&inbox, "Rebuilt", stopped, Received::is_firing).await;
+    assert_eq!(rebuilt.labels["cluster"], "east");
 }

@@ -8,6 +8,7 @@ use crate::client::{Answer, Failure, Query};
 use crate::results::output::Refusal;
 use crate::status::kept::as_series;
 use crate::status::{Health, RuleStatus, Visible};
+use farview_model::TimeRange;
 use farview_rules::{AffectedResults, Pattern, Sample, Strategy};
 use farview_storeapi::attached;
 use parking_lot::{Mutex, MutexGuard};
@@ -28,7 +29,7 @@ pub(super) struct Inputs {
     examples: Vec<Sample>,
     /// The [corrections](super::corrections) of the stored results.
     corrections: Vec<Sample>,
-    /// Whether alerts depend on some of these. Recorded series go on without them, because queries for these have an info.
+    /// Whether the present alerts depend on some of these. Recorded series go on without them, because queries for these have an info.
     needs_corrections: bool,
     /// Whether some of `samples` are not provisional, and wait for their destination.
     has_unstored: bool,
@@ -226,20 +227,22 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
         }
         if let Some(first) = seen_from {
             corrections.extend(input.status.corrections.between(first, input.newest).cloned());
-            let is_corrected = input.status.corrections.between(needed_from, input.newest).next().is_some();
-            *needs_corrections |= is_corrected && entry.rule.alerting.is_some();
+            let late = input.status.corrections.late.filter(|_| is_present && entry.rule.alerting.is_some());
+            let corrected =
+                |late: TimeRange| input.status.corrections.between(needed_from.max(late.mint), late.maxt).next();
+            *needs_corrections |= late.and_then(corrected).is_some();
         }
         let query_offset = scope.board.book.groups[input.entry.group].query_offset;
         let is_needed = |one: &Refusal| one.times.maxt + query_offset >= needed_from.saturating_sub(LOOKBACK);
-        if refused::are_missing(
+        let unstored = refused::unstored_from(
             &scope.shared.output,
             input.entry,
             &input.status,
             needed_from.saturating_sub(query_offset),
-            query_offset,
-        ) {
+        );
+        if unstored.is_some_and(|first| kept.removed_until >= Some(first + query_offset)) {
             let text = format!(
-                "a receiver has refused results of the rule {name} at a limit, and they are too many for the memory"
+                "a receiver has refused results of the rule {name} at a limit, and the memory does not have them"
             );
             missing_inputs.push(MissingInput::of(RESULTS, text));
         }
@@ -256,6 +259,7 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
             .is_some_and(|one| is_needed(&one))
         {
             samples.extend(seen_from.into_iter().flat_map(|first| kept.written(first)).cloned());
+            *has_unstored |= first.is_some() && unstored.is_some();
             if input.status.is_rebuilding && (reach > 0 || !input.is_in_group) {
                 let text = format!("the refused results of the rule {name} are being evaluated again");
                 missing_inputs.push(MissingInput::of(RESULTS, text));

@@ -30,11 +30,13 @@ impl RuleRun {
         true
     }
 
-    /// Makes a gap of the refused results that readers need, if the refusals have ended. Returns whether there were any.
+    /// Makes a gap of the refused results, if the refusals have ended. Returns whether there were any.
+    ///
+    /// Results that are refused again may be those of an explosion. Further attempts therefore have only the times that readers need.
     pub(super) fn add_refused_results(&mut self, scope: &Scope) -> bool {
         let entry = self.entry(scope);
         let group = scope.group();
-        let is_wanted = entry.is_read && entry.rule.alerting.is_none() && self.rebuild.is_none();
+        let is_wanted = entry.rule.alerting.is_none() && self.rebuild.is_none();
         let Some(cursor) = self.cursor().filter(|_| is_wanted) else { return false };
         let mut refusals = scope.shared.output.refusals.lock();
         let Some(refusal) = refusals.after(&entry.rule.name, self.repeated_until) else {
@@ -50,8 +52,12 @@ impl RuleRun {
         refusals.note_repeated(&entry.rule.name);
         drop(refusals);
         self.repeated_until = refusal.at;
-        self.repeat_delay = doubled(delay, DELAYS.1);
-        let needed = if entry.needed_past < MAX_NEEDED_PAST { cursor - entry.needed_past - LOOKBACK } else { 0 };
+        let is_first_attempt = std::mem::replace(&mut self.repeat_delay, doubled(delay, DELAYS.1)) == 0;
+        let needed = match () {
+            () if is_first_attempt && refusal.is_at_limit || entry.needed_past >= MAX_NEEDED_PAST => 0,
+            () if entry.is_read => cursor - entry.needed_past - LOOKBACK,
+            () => cursor,
+        };
         let first = group.schedule.next(needed.max(refusal.times.mint + group.query_offset - 1));
         let last = group.schedule.latest(refusal.times.maxt + group.query_offset).min(cursor);
         self.add_gap(scope, Gap::new(first, last, AffectedResults::total(MISSED)));

@@ -125,7 +125,10 @@ impl RuleRun {
         for (time, answer) in times.into_iter().zip(answers) {
             rebuild.next = schedule.next(time);
             let Ok(answer) = answer else { continue };
-            let is_complete = answer.missing.is_empty();
+            // The warning of a range query is about all of its steps.
+            let lacking =
+                answer.missing.iter().filter(|input| input.complete_until < Some(time - scope.group().query_offset));
+            let lacking = self.affected_by(scope, &Vec::from_iter(lacking.cloned()));
             // Other warnings apply to all times. With them, no alert that has ever begun would end.
             let has_begun =
                 |input: &&MissingInput| is_alerting && input.complete_until < Some(time - scope.group().query_offset);
@@ -141,11 +144,14 @@ impl RuleRun {
             if let Some(output) = output.ok().filter(|_| !is_alerting || self.entry(scope).is_read) {
                 let gap = self.gaps.iter().find(|gap| (gap.first..=gap.last).contains(&time));
                 let refusal = refused::in_memory(&scope.shared.output, self.entry(scope), &self.status.lock());
-                let may_be_refused = adds_to_past && (gap.is_some() || is_complete) && refusal.is_some();
-                let waits = |sample: &Sample| gap.is_some_and(|gap| gap.affected.affects(&sample.labels));
+                let may_be_refused = adds_to_past && refusal.is_some();
+                let waits = |sample: &Sample| gap.map_or(&lacking, |gap| &gap.affected).affects(&sample.labels);
                 let (provisional, written): (Vec<_>, Vec<_>) =
                     output.samples.into_iter().partition(|sample| !may_be_refused || waits(sample));
                 let kept = &mut self.status.lock().kept;
+                if may_be_refused && gap.is_none() && !lacking.is_empty() {
+                    kept.removed_until = kept.removed_until.max(Some(time));
+                }
                 kept.add(time, provisional, true);
                 if !written.is_empty() {
                     kept.add(time, written, false);

@@ -24,16 +24,8 @@ pub(crate) fn in_memory(output: &Output, entry: &RuleEntry, status: &RuleStatus)
     output.refusals.lock().after(metric(entry), status.visible.repeated_until.min(now() - KEPT_FOR))
 }
 
-/// Returns whether results of a rule were refused at a limit, and are neither stored nor in memory. `from` is the time of the first sample that
-/// a reader needs, and `query_offset` that of the rule. Both are in ms.
-pub(super) fn are_missing(
-    output: &Output,
-    entry: &RuleEntry,
-    status: &RuleStatus,
-    from: i64,
-    query_offset: i64,
-) -> bool {
+/// Returns the time of the first sample from the time `from` on that was refused at a limit, and has not been sent again. Both are in ms.
+pub(super) fn unstored_from(output: &Output, entry: &RuleEntry, status: &RuleStatus, from: i64) -> Option<i64> {
     let refusal = output.refusals.lock().after(metric(entry), status.visible.repeated_until);
-    let needed = refusal.filter(|one| one.is_at_limit && one.times.maxt >= from).map(|one| one.times.mint.max(from));
-    needed.is_some_and(|first| status.kept.removed_until.is_some_and(|last| last - query_offset >= first))
+    refusal.filter(|one| one.is_at_limit && one.times.maxt >= from).map(|one| one.times.mint.max(from))
 }

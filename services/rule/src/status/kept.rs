@@ -35,7 +35,7 @@ pub(crate) struct Kept {
     samples: usize,
     /// The last time whose results were removed although they may not be stored.
     pub(crate) lost_until: Option<i64>,
-    /// The last time whose results were removed for any reason, unless they were provisional.
+    /// The last time for which it lacks results that were handed to the destination.
     pub(crate) removed_until: Option<i64>,
 }
 
