@@ -89,6 +89,7 @@ impl GroupEntry {
 pub(crate) struct Selector {
     /// The result of [`selector_text`].
     pub(crate) text: String,
+    pub(crate) matchers: Vec<Matcher>,
     /// Its metric, if it selects a single one.
     pub(crate) metric: Option<String>,
     /// Whether it reads earlier samples than the last one, through a range or an offset.
@@ -265,6 +266,7 @@ impl Book {
                 let recorded = metric.filter(|name| recorders.contains_key(name));
                 entry.selectors.push(Selector {
                     text: selector_text(&selector.matchers),
+                    matchers: selector.matchers.to_vec(),
                     metric: metric.map(str::to_owned),
                     reads_past: reach > 0,
                     recorded: recorded.map(str::to_owned),

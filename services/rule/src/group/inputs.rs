@@ -11,6 +11,7 @@ use crate::status::{Health, RuleStatus, Visible};
 use farview_model::TimeRange;
 use farview_rules::{AffectedResults, Pattern, Sample, Strategy};
 use farview_storeapi::attached;
+use farview_storeapi::lateness::may_select;
 use parking_lot::{Mutex, MutexGuard};
 
 /// Time by which the results of another group may be older than its previous evaluation time, in ms.
@@ -259,7 +260,9 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
             .is_some_and(|one| is_needed(&one))
         {
             samples.extend(seen_from.into_iter().flat_map(|first| kept.written(first)).cloned());
-            *has_unstored |= first.is_some() && unstored.is_some();
+            let is_selected = |labels| entry.selectors.iter().any(|one| may_select(&one.matchers, labels));
+            *has_unstored |=
+                seen_from.filter(|_| unstored.is_some()).is_some_and(|first| kept.new_series(first).any(is_selected));
             if input.status.is_rebuilding && (reach > 0 || !input.is_in_group) {
                 let text = format!("the refused results of the rule {name} are being evaluated again");
                 missing_inputs.push(MissingInput::of(RESULTS, text));

@@ -10,7 +10,7 @@
 use super::gaps::Gap;
 use farview_model::{Labels, Series, is_stale_nan};
 use farview_rules::Sample;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 
 /// Maximum number of samples of one rule.
 const MAX_SAMPLES: usize = 100_000;
@@ -33,6 +33,8 @@ pub(crate) struct Kept {
     /// In order of time.
     evaluations: VecDeque<Evaluation>,
     samples: usize,
+    /// The series of the last results that were removed because they are stored.
+    stored: Vec<Labels>,
     /// The last time whose results were removed although they may not be stored.
     pub(crate) lost_until: Option<i64>,
     /// The last time for which it lacks results that were handed to the destination.
@@ -59,8 +61,10 @@ impl Kept {
         if !is_behind {
             let last = self.evaluations.back().map_or(0, |last| last.t);
             let is_stored = |one: &Evaluation| !one.is_provisional && last - one.t > RECENT;
-            let removed = self.evaluations.iter().rfind(|one| is_stored(one)).map(|one| one.t);
-            self.removed_until = self.removed_until.max(removed);
+            if let Some(removed) = self.evaluations.iter_mut().rfind(|one| is_stored(one)) {
+                self.removed_until = self.removed_until.max(Some(removed.t));
+                self.stored = std::mem::take(&mut removed.samples).into_iter().map(|sample| sample.labels).collect();
+            }
             self.evaluations.retain(|one| !is_stored(one));
             self.samples = self.evaluations.iter().map(|one| one.samples.len()).sum();
             self.lost_until = None;
@@ -91,6 +95,12 @@ impl Kept {
     /// Returns the samples from the time `first` on that were handed to the destination.
     pub(crate) fn written(&self, first: i64) -> impl Iterator<Item = &Sample> {
         self.evaluations.iter().filter(move |one| !one.is_provisional && one.t >= first).flat_map(|one| &one.samples)
+    }
+
+    /// Returns the series of [`Self::written`] that the destination did not have before it began to refuse results. Limits refuse only new series.
+    pub(crate) fn new_series(&self, first: i64) -> impl Iterator<Item = &Labels> {
+        let mut known = HashSet::<&Labels>::from_iter(&self.stored);
+        self.written(first).map(|sample| &sample.labels).filter(move |labels| known.insert(labels))
     }
 
     /// Returns the provisional samples from the time `first` on for the results that a gap lacks.
@@ -162,6 +172,18 @@ mod tests {
         assert_eq!((kept.written(0).count(), kept.lost_until), (8, Some(60_000)));
         kept.trim(120_000, false, 1);
         assert_eq!((kept.written(0).count(), kept.lost_until), (1, None));
+    }
+
+    #[test]
+    fn series_that_were_stored_before_a_refusal_are_not_new() {
+        let mut kept = kept(false);
+        kept.trim(0, false, 1);
+        let new = Labels::from_pairs([("id", "new")]);
+        for t in [600_000, 660_000] {
+            kept.add(t, [Labels::empty(), new.clone()].map(|labels| Sample::float(labels, t, 1.0)).into(), false);
+            kept.trim(0, true, 1);
+        }
+        assert_eq!(Vec::from_iter(kept.new_series(0)), [&new]);
     }
 
     #[test]
