@@ -542,6 +542,7 @@ impl RuleRun {
         let oldest = if is_wanted { 0 } else { status.cursor.unwrap_or(t) - entry.needed_past - LOOKBACK };
         let refusal = refused::in_memory(&scope.shared.output, entry, &status);
         let is_behind = is_behind || refusal.is_some_and(|one| one.times.maxt + scope.group().query_offset >= oldest);
+        refusal.inspect(|one| status.kept.note_stored_before(one.times.mint + scope.group().query_offset));
         // Another ruler may read any recorded series.
         if entry.is_read || is_behind && entry.rule.alerting.is_none() {
             status.kept.add(t, samples.clone(), false);

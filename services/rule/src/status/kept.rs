@@ -33,7 +33,7 @@ pub(crate) struct Kept {
     /// In order of time.
     evaluations: VecDeque<Evaluation>,
     samples: usize,
-    /// The series of the last results that were removed because they are stored.
+    /// The series of the last results that are known to be stored.
     stored: Vec<Labels>,
     /// The last time whose results were removed although they may not be stored.
     pub(crate) lost_until: Option<i64>,
@@ -78,6 +78,13 @@ impl Kept {
             self.lost_until = self.lost_until.max(Some(first.t).filter(|_| is_behind && !first.is_provisional));
             self.removed_until = self.removed_until.max(Some(first.t).filter(|_| !first.is_provisional));
             self.evaluations.pop_front();
+        }
+    }
+
+    /// Notes that the destination has accepted the results before a time.
+    pub(crate) fn note_stored_before(&mut self, t: i64) {
+        if let Some(last) = self.evaluations.iter().rfind(|one| !one.is_provisional && one.t < t) {
+            self.stored = last.samples.iter().map(|sample| sample.labels.clone()).collect();
         }
     }
 
@@ -184,6 +191,8 @@ mod tests {
             kept.trim(0, true, 1);
         }
         assert_eq!(Vec::from_iter(kept.new_series(0)), [&new]);
+        kept.note_stored_before(660_000);
+        assert_eq!(kept.new_series(0).count(), 0);
     }
 
     #[test]
