@@ -223,3 +223,20 @@ async fn refused_results_reach_their_readers_after_a_restart_beside_a_silent_clu
     let rebuilt = arrival(&inbox, "Rebuilt", stopped, Received::is_firing).await;
     assert_eq!(rebuilt.labels["cluster"], "east");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_of_another_ruler_begins_on_refused_results() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = refusing(dir, "level").await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let [own, other] = ["own", "other"].map(|name| dir.join(name));
+    [&own, &other].into_iter().for_each(|folder| std::fs::create_dir(folder).unwrap());
+    let recording = remote_ruler(&own, "{record: level, expr: vector(1), labels: {id: new}}", &all, &url, &inbox).await;
+    let endpoints = [all.grpc, recording.grpc].map(|address| format!("--endpoint={address}"));
+    let query = start(dir, "query", addresses(), &endpoints).await;
+    let mut args = rule_arguments(&other, "groups: [{name: b, rules: [{alert: High, expr: level > 0}]}]", &inbox);
+    args.extend([format!("--query={}", query.url()), format!("--data-dir={}", other.display())]);
+    let _alerting = start(&other, "rule", addresses(), &args).await;
+    assert_eq!(arrival(&inbox, "High", 0, Received::is_firing).await.labels["id"], "new");
+}

@@ -74,6 +74,7 @@ async fn join(
     let results = &config.results;
     let grpc = &config.as_ref().grpc;
     let member = MemberSettings {
+        owners: farview_member::OWNERS,
         name: flags.name.clone(),
         name_flag: "--farview.rule-name",
         instance_id: instance_id.to_owned(),

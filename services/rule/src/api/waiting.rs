@@ -4,7 +4,7 @@
 
 use crate::book::RuleEntry;
 use crate::clock::now;
-use crate::group::Shared;
+use crate::group::{Shared, refused};
 use crate::status::{Board, Health};
 use farview_model::{Labels, METRIC_NAME};
 use farview_rules::{ALERTS, Strategy};
@@ -46,7 +46,7 @@ fn rules_without_past<'a>(board: &'a Board, shared: &Shared) -> impl Iterator<It
 }
 
 /// Returns the results that wait for missing data, or for the evaluation of the times for which these have returned. Others wait
-/// for their destination.
+/// for their destination, or it has refused them.
 pub(super) fn results(board: &Board, external: &Labels, shared: &Shared) -> Vec<SenderInfo> {
     let output = &shared.output;
     let mut all = BTreeMap::new();
@@ -58,6 +58,13 @@ pub(super) fn results(board: &Board, external: &Labels, shared: &Shared) -> Vec<
         // A ruler that has taken over a group knows at once that it has missed times.
         let is_starting = matches!(status.health, Health::Unknown);
         let patience = if is_starting { group.schedule.interval.min(WAITING_AFTER) } else { WAITING_AFTER };
+        if let Some(first) =
+            refused::unstored_from(output, entry, &status, i64::MIN).filter(|_| entry.rule.alerting.is_none())
+        {
+            // As an info, it lets other rulers fetch the kept results, and strict queries go on.
+            let (until, _) = all.entry((own.clone(), Some(entry.writer))).or_insert((i64::MAX, true));
+            *until = (first - 1).min(*until);
+        }
         let mut add = |labels: Labels, first: i64| {
             let labels = labels.with(&own);
             let (until, is_new) = all.entry((labels, Some(entry.writer))).or_insert((i64::MAX, true));

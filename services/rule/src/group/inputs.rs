@@ -8,7 +8,6 @@ use crate::client::{Answer, Failure, Query};
 use crate::results::output::Refusal;
 use crate::status::kept::as_series;
 use crate::status::{Health, RuleStatus, Visible};
-use farview_model::TimeRange;
 use farview_rules::{AffectedResults, Pattern, Sample, Strategy};
 use farview_storeapi::attached;
 use farview_storeapi::lateness::may_select;
@@ -30,8 +29,6 @@ pub(super) struct Inputs {
     examples: Vec<Sample>,
     /// The [corrections](super::corrections) of the stored results.
     corrections: Vec<Sample>,
-    /// Whether the present alerts depend on some of these. Recorded series go on without them, because queries for these have an info.
-    needs_corrections: bool,
     /// Whether some of `samples` are not provisional, and wait for their destination.
     has_unstored: bool,
     /// Whether they include all results that the journal may lack.
@@ -103,10 +100,6 @@ impl Inputs {
         if self.reads_unlisted && !answer.is_from_farview {
             let text =
                 "the results from the volume of Thanos may not be in the stores yet, and the query service cannot tell";
-            answer.missing.push(MissingInput::of(RESULTS, text));
-        }
-        if self.needs_corrections && !answer.has_used_attached {
-            let text = "results that the rule reads lack late samples, and the query service takes no corrections";
             answer.missing.push(MissingInput::of(RESULTS, text));
         }
         if self.has_unstored && !answer.has_used_attached {
@@ -200,17 +193,8 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
     found.reads_results = is_read;
     let unlisted_until =
         scope.shared.history.volume.as_ref().and_then(|volume| volume.unlisted_until(crate::clock::now()));
-    let Inputs {
-        missing_inputs,
-        samples,
-        examples,
-        corrections,
-        needs_corrections,
-        has_unstored,
-        replace_stored,
-        reads_unlisted,
-        ..
-    } = &mut found;
+    let Inputs { missing_inputs, samples, examples, corrections, has_unstored, replace_stored, reads_unlisted, .. } =
+        &mut found;
     for input in inputs(scope, reader, t, is_present) {
         let name = &*input.entry.rule.name;
         let kept = &input.status.kept;
@@ -228,10 +212,6 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
         }
         if let Some(first) = seen_from {
             corrections.extend(input.status.corrections.between(first, input.newest).cloned());
-            let late = input.status.corrections.late.filter(|_| is_present && entry.rule.alerting.is_some());
-            let corrected =
-                |late: TimeRange| input.status.corrections.between(needed_from.max(late.mint), late.maxt).next();
-            *needs_corrections |= late.and_then(corrected).is_some();
         }
         let query_offset = scope.board.book.groups[input.entry.group].query_offset;
         let is_needed = |one: &Refusal| one.times.maxt + query_offset >= needed_from.saturating_sub(LOOKBACK);

@@ -148,10 +148,10 @@ impl RuleRun {
                 let waits = |sample: &Sample| gap.map_or(&lacking, |gap| &gap.affected).affects(&sample.labels);
                 let (provisional, written): (Vec<_>, Vec<_>) =
                     output.samples.into_iter().partition(|sample| !may_be_refused || waits(sample));
-                let kept = &mut self.status.lock().kept;
-                if may_be_refused && gap.is_none() && !lacking.is_empty() {
-                    kept.removed_until = kept.removed_until.max(Some(time));
+                if may_be_refused && gap.is_none() && !is_alerting {
+                    self.add_gap(scope, Gap::new(time, time, lacking));
                 }
+                let kept = &mut self.status.lock().kept;
                 kept.add(time, provisional, true);
                 if !written.is_empty() {
                     kept.add(time, written, false);
@@ -173,6 +173,7 @@ impl RuleRun {
             self.state.continue_from(rebuild.state, schedule.next(last), Unknown::Keep);
             self.publish_restored(scope);
         }
+        self.publish();
         self.end_rebuild();
         true
     }

@@ -25,7 +25,7 @@ pub(crate) fn in_memory(output: &Output, entry: &RuleEntry, status: &RuleStatus)
 }
 
 /// Returns the time of the first sample from the time `from` on that was refused at a limit, and has not been sent again. Both are in ms.
-pub(super) fn unstored_from(output: &Output, entry: &RuleEntry, status: &RuleStatus, from: i64) -> Option<i64> {
+pub(crate) fn unstored_from(output: &Output, entry: &RuleEntry, status: &RuleStatus, from: i64) -> Option<i64> {
     let refusal = output.refusals.lock().after(metric(entry), status.visible.repeated_until);
     refusal.filter(|one| one.is_at_limit && one.times.maxt >= from).map(|one| one.times.mint.max(from))
 }

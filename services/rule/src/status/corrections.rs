@@ -22,8 +22,6 @@ pub(crate) struct Corrections {
     written: BTreeMap<i64, (u64, Vec<Sample>)>,
     /// The times whose corrections a ruler with remote write still has to send.
     pub(crate) unwritten: Option<TimeRange>,
-    /// The times that are known to lack a backlog or the samples before a silence. Others differ only by the usual delay of senders.
-    pub(crate) late: Option<TimeRange>,
     /// The time at which the last samples were added.
     added_at: i64,
     /// Held by the task that computes them, so that the readers of a rule do that only once.
@@ -47,7 +45,6 @@ fn is_same_value(a: &Sample, b: &Sample) -> bool {
 impl Corrections {
     pub(crate) fn add_unwritten(&mut self, times: TimeRange) {
         self.unwritten = Some(self.unwritten.map_or(times, |known| known.union(times)));
-        self.late = Some(self.late.map_or(times, |known| known.union(times)));
     }
 
     /// Returns the changes of the [`Self::unwritten`] times since the last call, as samples of [`Correction`].

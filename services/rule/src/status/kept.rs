@@ -37,7 +37,7 @@ pub(crate) struct Kept {
     stored: Vec<Labels>,
     /// The last time whose results were removed although they may not be stored.
     pub(crate) lost_until: Option<i64>,
-    /// The last time for which it lacks results that were handed to the destination.
+    /// The last time whose results were removed for any reason, unless they were provisional.
     pub(crate) removed_until: Option<i64>,
 }
 
