@@ -628,3 +628,32 @@ async fn the_query_service_of_thanos_is_warned_of_a_silent_sender_if_it_accepts_
     assert_eq!(missing("east", PartialResponse::Warn).await, []);
     assert_eq!(missing("west", PartialResponse::Abort).await, []);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_receiver_has_all_series_if_each_one_of_thanos_had_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let addresses = [(); 3].map(|()| [(); 3].map(|()| free().unwrap()));
+    let hashrings = json!([{"endpoints": addresses.map(|[_, grpc, _]| grpc.to_string())}]);
+    let mut members = Vec::new();
+    for (number, [http, grpc, write]) in addresses.into_iter().enumerate() {
+        let args = [
+            format!("--objstore.config={}", json!({"type": "FILESYSTEM", "config": {"directory": dir.join("bucket")}})),
+            format!("--tsdb.path={}/{number}", dir.display()),
+            format!("--remote-write.address={write}"),
+            format!("--receive.hashrings={hashrings}"),
+            format!("--receive.local-endpoint={grpc}"),
+            "--receive.replication-factor=3".to_owned(),
+        ];
+        let name = format!("receive-{number}");
+        members.push(Farview::start(&binary().unwrap(), dir, &name, "receive", (http, grpc), &args).unwrap());
+    }
+    for member in &mut members {
+        member.ready().await.unwrap();
+    }
+    push(&format!("http://{}", addresses[0][2]), now()).await;
+    for member in &members {
+        let query = start(dir, "query", &[format!("--endpoint={}", member.grpc)]).await;
+        wait_for_pushes(&query, 1).await;
+    }
+}

@@ -111,6 +111,7 @@ async fn join(
     let instance_id = instance_id.to_owned();
     let zone = flags.zone.clone().unwrap_or_default();
     let member = MemberSettings {
+        owners: crate::members::owners(config)?,
         name,
         name_flag: "--farview.receive-name",
         instance_id,

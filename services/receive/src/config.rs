@@ -265,6 +265,10 @@ pub(crate) struct MemberFlags {
     /// this address, or else the endpoints of the hashrings.
     #[arg(long = "receive.local-endpoint", value_name = "ADDRESS")]
     pub(crate) local_endpoint: Option<String>,
+    /// If the hashrings have at most this number of endpoints, each member holds all series, as in Thanos. Otherwise, and with
+    /// --farview.receive-service, two members hold each series.
+    #[arg(long = "receive.replication-factor", default_value_t = 1, value_name = "NUMBER")]
+    pub(crate) replication_factor: usize,
     /// Unique name of this member. Default: host name and gRPC port.
     #[arg(long = "farview.receive-name")]
     pub(crate) name: Option<String>,

@@ -31,6 +31,16 @@ pub(crate) fn services(config: &Config) -> anyhow::Result<Vec<String>> {
         .map_or_else(|| endpoints.into_iter().collect(), |name| vec![name]))
 }
 
+/// Returns the number of members that hold each series. If each receiver of Thanos had all series, a query service may ask only one of them.
+///
+/// # Errors
+/// If the hashrings are invalid.
+pub(crate) fn owners(config: &Config) -> anyhow::Result<usize> {
+    let count = tenants::endpoints(&config.tenants)?.len();
+    let have_all = config.members.services.is_empty() && count <= config.members.replication_factor;
+    Ok(if have_all { count.max(farview_member::OWNERS) } else { farview_member::OWNERS })
+}
+
 /// Returns whether the flags are those of a router of Thanos: it has the endpoints of a hashring, and is not among them.
 pub(crate) async fn is_router(config: &Config) -> anyhow::Result<bool> {
     let endpoints = tenants::endpoints(&config.tenants)?;

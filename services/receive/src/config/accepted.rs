@@ -10,7 +10,6 @@ const FLAGS: &[(&str, &[&str], &[&str])] = &[
             "receive.hashrings-algorithm",
             "receive.artificial-max-delay",
             "receive.replica-header",
-            "receive.replication-factor",
             "receive.replication-protocol",
             "receive.capnproto-address",
             "receive.grpc-compression",

@@ -31,8 +31,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Number of members that hold each series.
-const OWNERS: usize = 2;
+/// The usual number of members that hold each series.
+pub const OWNERS: usize = 2;
 /// The minimum time between two segments in a folder, in which writes are fast and free.
 pub const FOLDER_INTERVAL: Duration = Duration::from_millis(50);
 /// Time in which query services learn of new slots of a member.
@@ -67,6 +67,8 @@ pub struct MemberSettings {
     pub instance_id: String,
     /// Time to wait for a member that has disappeared before the others take over its series.
     pub hold: Duration,
+    /// Number of members that hold each series.
+    pub owners: usize,
     /// The zone of the member, or an empty string.
     pub zone: String,
     /// The other members. Without any service, the member is alone.
@@ -133,7 +135,7 @@ impl Membership {
         let shards = Shards::new(Member {
             group: group.clone(),
             name,
-            replicas: OWNERS,
+            replicas: settings.owners,
             hold: settings.hold,
             zone: settings.zone,
         });
