@@ -283,8 +283,9 @@ fn interpolated(
     let from = from.unwrap_or_else(|| total(first));
     let to = to.unwrap_or_else(|| total(last));
     let beyond = |distance: f64| if exists_throughout { distance } else { distance.min(interval / 2.0) };
+    let inside = seconds(start, end) - before - after;
     // The last seconds of a series can have the growth of a whole scrape.
-    let sampled = (seconds(start, end) - before - after).max(if exists_throughout { 0.0 } else { interval });
+    let sampled = if exists_throughout || inside <= 0.0 { inside } else { inside.max(interval) };
     let covered = Covered { sampled, to_start: beyond(before), to_end: beyond(after) };
     let growth = (to - from) * covered.not_below_zero(to - from, from).factor();
     let growth = if task.function == RangeFn::Rate { growth / seconds(start, end) } else { growth };
