@@ -182,7 +182,7 @@ async fn tenants_are_isolated_and_invalid_tenant_ids_are_rejected() {
     ];
     let all: Vec<&RunningStore> = stores.iter().collect();
     let open = query(&all, &[]).await;
-    assert!(open.get("/metrics").await.text.contains("tenant_id"));
+    eventually("the metrics have the label sets", async || open.get("/metrics").await.text.contains("tenant_id")).await;
     let mut argv = vec!["--query.enforce-tenancy".to_owned()];
     argv.extend(stores.iter().map(|store| format!("--endpoint={}", store.address)));
     let flags: Vec<&str> = argv.iter().map(String::as_str).collect();
