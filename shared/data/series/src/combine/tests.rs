@@ -777,6 +777,20 @@ fn merged_blocks_of_a_pair_have_no_additional_sample_at_their_boundary() {
     }
 }
 
+/// Returns the chunks of replicas in blocks with these times. The first `merged` blocks are merged.
+fn in_blocks(replicas: &[(&str, Vec<(i64, f64)>)], blocks: &[TimeRange], merged: usize) -> Vec<AggrChunk> {
+    let block = |(number, range): (usize, &TimeRange)| {
+        let own = |(name, all): &(&str, Vec<(i64, f64)>)| {
+            let inside = Vec::from_iter(all.iter().copied().filter(|(t, _)| range.contains(t * 1_000)));
+            (!inside.is_empty()).then(|| chunk(&inside, source(name, 0)))
+        };
+        let mut chunks = Vec::from_iter(replicas.iter().filter_map(own));
+        chunks.sort_by_key(|chunk| chunk.mint);
+        if number < merged { combine_replicas(&chunks, DedupFunc::Fill, *range).unwrap().chunks } else { chunks }
+    };
+    blocks.iter().enumerate().flat_map(block).collect()
+}
+
 #[test]
 fn a_series_of_a_pair_is_visible_as_long_as_a_replica_has_it_although_blocks_were_merged() {
     const BOUNDARY: i64 = 600;
@@ -792,20 +806,7 @@ fn a_series_of_a_pair_is_visible_as_long_as_a_replica_has_it_although_blocks_wer
         };
         let replicas = [("a", replica(phases / 10 * 3, &failed)), ("b", replica(phases % 10 * 3 + 1, &(0..0)))];
         for merged in 0..=2 {
-            let block = |(number, range): (usize, &TimeRange)| {
-                let own = |(name, all): &(&str, Vec<(i64, f64)>)| {
-                    let inside = Vec::from_iter(all.iter().copied().filter(|(t, _)| range.contains(t * 1_000)));
-                    (!inside.is_empty()).then(|| chunk(&inside, source(name, 0)))
-                };
-                let mut chunks = Vec::from_iter(replicas.iter().filter_map(own));
-                chunks.sort_by_key(|chunk| chunk.mint);
-                if number < merged {
-                    combine_replicas(&chunks, DedupFunc::Fill, *range).unwrap().chunks
-                } else {
-                    chunks
-                }
-            };
-            let found = pairs(&read(blocks.iter().enumerate().flat_map(block).collect(), ""));
+            let found = pairs(&read(in_blocks(&replicas, &blocks, merged), ""));
             let context =
                 format!("{begin}..{end} {failed:?} {phases} {merged}: {:?}", &found[found.len().saturating_sub(30)..]);
             let (last, others) = found.split_last().unwrap();
@@ -852,20 +853,7 @@ fn a_series_at_a_boundary_of_merged_blocks_has_no_more_samples_than_a_replica_or
             .map(|(name, phase)| (name, scrapes_while(life.clone(), phase)));
         let most = replicas.iter().map(|(_, all)| all.len() - 1).max().unwrap();
         for merged in 1..=2 {
-            let block = |(number, range): (usize, &TimeRange)| {
-                let own = |(name, all): &(&str, Vec<(i64, f64)>)| {
-                    let inside = Vec::from_iter(all.iter().copied().filter(|(t, _)| range.contains(t * 1_000)));
-                    (!inside.is_empty()).then(|| chunk(&inside, source(name, 0)))
-                };
-                let mut chunks = Vec::from_iter(replicas.iter().filter_map(own));
-                chunks.sort_by_key(|chunk| chunk.mint);
-                if number < merged {
-                    combine_replicas(&chunks, DedupFunc::Fill, *range).unwrap().chunks
-                } else {
-                    chunks
-                }
-            };
-            let chunks = Vec::from_iter(blocks.iter().enumerate().flat_map(block));
+            let chunks = in_blocks(&replicas, &blocks, merged);
             let found = read_until(&chunks, "count_over_time", 0..2 * BOUNDARY);
             assert!(
                 count_values(&found) <= most || found.may_have_two_servers,
