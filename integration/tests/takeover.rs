@@ -7,15 +7,22 @@ use farview_integration::process::{Answer, http};
 use farview_integration::receivers::Receivers;
 use farview_integration::scrapes::{self, RECEIVER, Scrapes};
 use farview_integration::{Farview, binary};
-use farview_model::{Labels, Series, TimeRange};
-use farview_storeapi::{EndpointInfo, InfoOptions};
+use farview_model::{Labels, Matcher, Series, TimeRange};
+use farview_proto::thanos::info::info_server::{Info, InfoServer};
+use farview_proto::thanos::info::{InfoRequest, InfoResponse};
+use farview_storeapi::{
+    CallOptions, EndpointInfo, Frame, InfoOptions, PartialResponse, SelectRequest, StoreClient, StoreError,
+};
 use farview_testkit::dns::DnsServer;
 use farview_testkit::ports::free;
 use farview_testkit::prometheus::{Prometheus, Version};
-use farview_testkit::until;
+use farview_testkit::{poll, until};
 use farview_workload::remote_write::Request;
 use farview_workload::{HOUR, Mesh, REQUESTS};
+use futures::TryStreamExt;
 use serde_json::json;
+use tonic::transport::Channel;
+use tonic::transport::server::TcpIncoming;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_router_passes_requests_on_and_acknowledges_nothing_itself() {
@@ -68,6 +75,105 @@ async fn a_receiver_passes_the_tenants_of_another_hashring_on() {
     assert!(query.query("pushed", &[]).await.unwrap().vector().is_empty());
     owner.kill().await.unwrap();
     assert_eq!([status_of("").await, status_of("own").await], [503, 400]);
+}
+
+/// The Info API of a receiver of Thanos with the default tenant.
+struct ThanosReceiver;
+
+#[tonic::async_trait]
+impl Info for ThanosReceiver {
+    async fn info(&self, _: tonic::Request<InfoRequest>) -> tonic::Result<tonic::Response<InfoResponse>> {
+        let label_sets = vec![Labels::from_pairs([("tenant_id", "default-tenant")])];
+        Ok(EndpointInfo { component: "receive".to_owned(), label_sets, ..EndpointInfo::default() }.to_proto().into())
+    }
+}
+
+/// Selects a metric without Farview's user agent and without sources, as the query service of Thanos does.
+async fn select_as_thanos(
+    service: &Farview,
+    metric: &str,
+    partial_response: PartialResponse,
+) -> Result<Vec<Frame>, StoreError> {
+    let channel = Channel::from_shared(format!("http://{}", service.grpc)).unwrap().connect_lazy();
+    let request = SelectRequest::new(TimeRange::ALL, vec![Matcher::equal("__name__", metric)]);
+    let request =
+        SelectRequest { partial_response, without_replica_labels: vec!["receive_replica".to_owned()], ..request };
+    StoreClient::new(channel)
+        .select(&request, &CallOptions::default())
+        .await?
+        .map_ok(|one| one.frame)
+        .try_collect()
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_query_service_of_thanos_is_warned_if_senders_reach_receivers_of_both_kinds() {
+    let dir = tempfile::tempdir().unwrap();
+    let listener = tokio::net::TcpListener::bind(free().unwrap()).await.unwrap();
+    let address = free().unwrap();
+    let flags = [
+        format!("--objstore.config={}", folder_bucket(&dir.path().join("bucket"))),
+        format!("--tsdb.path={}/data", dir.path().display()),
+        format!("--remote-write.address={address}"),
+        format!("--farview.receive-service={}", listener.local_addr().unwrap()),
+    ];
+    let server = tonic::transport::Server::builder();
+    tokio::spawn(server.serve_with_incoming(InfoServer::new(ThanosReceiver), TcpIncoming::from(listener)));
+    let receiver = start(dir.path(), "receive", &flags).await;
+    push(&format!("http://{address}"), now()).await;
+    let query = start(dir.path(), "query", &[format!("--endpoint={}", receiver.grpc)]).await;
+    wait_for_pushes(&query, 1).await;
+    assert!(query.query("pushed", &[]).await.unwrap().is_complete());
+    let frames = select_as_thanos(&receiver, "pushed", PartialResponse::Warn).await.unwrap();
+    assert!(
+        matches!(&frames[..], [Frame::Warning(one), Frame::Series(_)] if one.text.contains("have divided")),
+        "{frames:?}"
+    );
+    assert!(select_as_thanos(&receiver, "pushed", PartialResponse::Abort).await.is_err());
+    assert!(select_as_thanos(&receiver, "other", PartialResponse::Abort).await.unwrap().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn query_services_and_stores_combine_the_shares_of_both_kinds_of_receivers_for_thanos() {
+    let dir = tempfile::tempdir().unwrap();
+    let bucket = dir.path().join("bucket");
+    let first = now() / 60_000 - 60;
+    let all = Vec::from_iter((first..first + 20).map(|minute| minute * 60_000));
+    let range = TimeRange::new(all[0], all[19]);
+    let (of_farview, of_thanos): (Vec<_>, Vec<_>) = all.iter().partition(|time| *time % 180_000 == 0);
+    let labels = Labels::from_pairs([("__name__", "divided")]);
+    let share = Series {
+        labels: labels.clone(),
+        values: vec![1.0; of_thanos.len()],
+        timestamps: of_thanos,
+        ..Series::default()
+    };
+    let external = [("receive_replica", "receive-0"), ("tenant_id", "default-tenant")];
+    farview_workload::blocks::write_series(&bucket, &external, range, [share]).unwrap();
+    let config = format!("--objstore.config={}", folder_bucket(&bucket));
+    let address = free().unwrap();
+    let flags = [
+        config.clone(),
+        format!("--tsdb.path={}/data", dir.path().display()),
+        format!("--remote-write.address={address}"),
+    ];
+    let receiver = start(dir.path(), "receive", &flags).await;
+    let share = Scrapes::from([(labels, Vec::from_iter(of_farview.into_iter().map(|time| (time, 1.0))))]);
+    scrapes::push(&format!("http://{address}"), &share, range).await.unwrap();
+    let has_one_sequence = async |service: &Farview| {
+        let frames = select_as_thanos(service, "divided", PartialResponse::Warn).await.unwrap_or_default();
+        let series =
+            frames.into_iter().flat_map(|frame| if let Frame::Series(series) = frame { series } else { Vec::new() });
+        let mut samples = farview_model::Samples::default();
+        series.flat_map(|one| one.chunks).for_each(|chunk| chunk.raw().unwrap().decode(range, &mut samples).unwrap());
+        if samples.timestamps == all { Ok(()) } else { Err(format!("{:?}", samples.timestamps)) }
+    };
+    let flags = [config, format!("--data-dir={}/store", dir.path().display()), "--sync-block-duration=1s".to_owned()];
+    let store = start(dir.path(), "store", &flags).await;
+    let query = start(dir.path(), "query", &[receiver.grpc, store.grpc].map(|one| format!("--endpoint={one}"))).await;
+    poll("the query service combines the shares", async || has_one_sequence(&query).await).await.unwrap();
+    assert_eq!(http().post(format!("{}/-/flush", receiver.url())).send().await.unwrap().status(), 200);
+    poll("the store combines the shares", async || has_one_sequence(&store).await).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -183,6 +289,8 @@ async fn blocks_on_the_volume_of_a_receiver_are_missed_until_a_store_has_listed_
     let query = start(dir.path(), "query", &endpoints[..1]).await;
     let answer = query.query(&text, &[]).await.unwrap();
     assert!(answer.vector().is_empty() && !answer.warnings().is_empty(), "{answer:?}");
+    let error = select_as_thanos(&receiver, REQUESTS, PartialResponse::Abort).await.unwrap_err();
+    assert!(error.message.contains("may not be in the stores yet"), "{error}");
     let query = start(dir.path(), "query", &endpoints).await;
     let answer = query.until(&text, &[], "the end of the warning", Answer::is_complete).await.unwrap();
     assert!(!answer.vector().is_empty(), "{answer:?}");
@@ -613,6 +721,8 @@ async fn a_ruler_continues_the_alerts_on_its_volume_without_a_store_and_leaves_t
     let is_missed = |answer: &Answer| answer.warnings().concat().contains("only in the bucket");
     query.until("former:rule", &[], "a warning", is_missed).await.unwrap();
     query.until("up", &[], "a complete answer", Answer::is_complete).await.unwrap();
+    assert!(select_as_thanos(&ruler, "former:rule", PartialResponse::Abort).await.is_err());
+    assert!(select_as_thanos(&ruler, "up", PartialResponse::Abort).await.is_ok());
 
     // Thanos reads its volume with the code of Prometheus.
     let volume = thanos.dir().join("data");

@@ -18,6 +18,8 @@ mod stream;
 mod timeline;
 pub(crate) mod usage;
 
+pub(crate) use sources::has_pushed_series;
+
 use crate::call::Calls;
 use crate::call::batches::Batches;
 use crate::call::replicas::{self, Group, REPLICA_QUERIED};

@@ -12,6 +12,7 @@ use crate::receiver::Receiver;
 use crate::refusal::Refusal;
 use crate::router::{ForwardMethod, Forwarder, divide, forward};
 use crate::tenants::Tenants;
+use crate::thanos_peers::ThanosPeers;
 use axum::Router;
 use axum::extract::Request;
 use axum::middleware::from_fn_with_state;
@@ -31,7 +32,7 @@ use farview_proto::thanos::metadata_server::MetadataServer;
 use farview_proto::thanos::status_server::StatusServer;
 use farview_siblings::Siblings;
 use farview_storeapi::federated::FederatedServer;
-use farview_storeapi::{AnswerLimits, Notice, SelectRequest};
+use farview_storeapi::{AnswerLimits, Notice};
 use farview_telemetry::Latch;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -308,6 +309,7 @@ impl farview_bootstrap::App for App {
         let series_memory = fit_memory("--farview.journal-memory", limits.series_memory.get(), 50);
         let mut receiver = Receiver::new(Arc::clone(&journal), rules, metrics.clone(), series_memory, &process.facts);
         receiver.step_aside = membership.step_aside.clone();
+        receiver.thanos_peers = Some(ThanosPeers::new(Arc::clone(&membership.members)));
         let receiver = Arc::new(receiver);
         let labels = CommonLabels {
             own: config.tenants.common_labels(),
@@ -339,9 +341,20 @@ impl farview_bootstrap::App for App {
         );
         let own = Arc::clone(&receiver);
         let common = labels.clone();
-        let store = store.with_labels(labels.own.clone()).with_remarks(Arc::new(move |request: &SelectRequest| {
+        let volume = membership.inherited.clone();
+        let store = store.with_labels(labels.own.clone()).with_remarks(Arc::new(move |request, may_have_series| {
             let shared = common.shared_journal().map(Notice::info);
-            own.admission.verdict.load().remarks(request).chain(common.notice(request)).chain(shared).collect()
+            let peers = own.thanos_peers.as_ref().filter(|_| may_have_series);
+            let divided = peers.and_then(|peers| peers.notice(request, || own.journal.complete_from()));
+            let of_volume = volume.iter().flat_map(|volume| volume.borrow().warnings(request, own.journal.now()));
+            let verdict = own.admission.verdict.load();
+            verdict
+                .remarks(request)
+                .chain(common.notice(request))
+                .chain(shared)
+                .chain(divided)
+                .chain(of_volume)
+                .collect()
         }));
         let metadata = FederatedServer::new(Arc::new(Metadata(Arc::clone(&receiver))));
         let writes =

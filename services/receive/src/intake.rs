@@ -119,6 +119,8 @@ struct Stream {
     /// The writer has the records that are not in the batch yet.
     windows: BTreeMap<i64, (RecordWriter, Batch)>,
     limited: Vec<LimitedSeries>,
+    /// The times of its samples.
+    times: TimeRange,
 }
 
 impl Stream {
@@ -208,6 +210,11 @@ impl Intake {
         Ok(())
     }
 
+    /// Returns the tenant of each stream, with the times of its samples.
+    pub(crate) fn times(&self) -> impl Iterator<Item = (&str, TimeRange)> {
+        self.streams.iter().map(|stream| (stream.tenant.as_str(), stream.times))
+    }
+
     /// Returns the position of the stream of a tenant with these replica labels.
     fn stream(&mut self, tenant: Option<&str>, replica: &[(&str, &str)]) -> Result<usize, Refusal> {
         let tenant = tenant.unwrap_or(&self.sender.tenant);
@@ -227,7 +234,16 @@ impl Intake {
         let refusal = self.sender.refusal(tenant).or(self.verdict.refusal(tenant));
         let restrictions = self.verdict.of(tenant);
         let (windows, limited) = Default::default();
-        self.streams.push(Stream { tenant: tenant.to_owned(), external, refusal, restrictions, windows, limited });
+        let tenant = tenant.to_owned();
+        self.streams.push(Stream {
+            tenant,
+            external,
+            refusal,
+            restrictions,
+            windows,
+            limited,
+            times: TimeRange::EMPTY,
+        });
         self.places.insert(self.key.clone(), self.streams.len() - 1);
         Ok(self.streams.len() - 1)
     }
@@ -289,12 +305,13 @@ impl Intake {
         });
         samples.sort_by_key(|sample| sample.time);
         let stream = &mut self.streams[place];
-        if let Some((first, last)) = samples.first().zip(samples.last())
-            && (self.outcome.sent_series <= SAMPLED.0 || self.outcome.sent_series.is_multiple_of(SAMPLED.1))
-        {
-            self.memory.add(self.key.len() + size_of::<Sampled>())?;
+        if let Some((first, last)) = samples.first().zip(samples.last()) {
             let times = TimeRange::new(first.time, last.time);
-            self.sampled.push(Sampled { external: stream.external.clone(), key: self.key.clone(), times });
+            stream.times = stream.times.union(times);
+            if self.outcome.sent_series <= SAMPLED.0 || self.outcome.sent_series.is_multiple_of(SAMPLED.1) {
+                self.memory.add(self.key.len() + size_of::<Sampled>())?;
+                self.sampled.push(Sampled { external: stream.external.clone(), key: self.key.clone(), times });
+            }
         }
         if let Some(refusal) = &stream.refusal {
             self.outcome.reject(refusal.status, samples.len(), || refusal.text.clone());

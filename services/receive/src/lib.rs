@@ -5,7 +5,8 @@
 //! - [`intake`] checks their series and converts them to records, and [`receiver`] writes these to the journal.
 //! - [`tenants`] has the external labels and limits of each tenant. At a limit, [`admission`] refuses new series of the targets that
 //!   [`growth`] has found. [`memory`] limits the requests themselves.
-//! - [`senders`] and [`members`] notice labels that would spoil answers. [`deliveries`] finds the senders whose samples are outstanding.
+//! - [`senders`], [`members`] and [`thanos_peers`] notice set-ups that would spoil answers. [`deliveries`] finds the senders whose samples
+//!   are outstanding.
 //! - [`info`] announces the data, [`metadata`] serves exemplars and metadata, and [`status`] statistics. The journal itself serves the
 //!   series.
 
@@ -33,6 +34,7 @@ mod sample;
 mod senders;
 mod status;
 mod tenants;
+mod thanos_peers;
 
 pub use app::App;
 pub use config::Config;

@@ -7,6 +7,7 @@ use crate::memory::Memory;
 use crate::metrics::Metrics;
 use crate::refusal::Refusal;
 use crate::senders::{self, Sender, Twins};
+use crate::thanos_peers::ThanosPeers;
 use axum::http::StatusCode;
 use farview_facts::{Limits, Problem, Reporter};
 use farview_journal::{Journal, compute};
@@ -31,6 +32,7 @@ pub(crate) struct Receiver {
     pub(crate) admission: Arc<Admission>,
     pub(crate) deliveries: Deliveries,
     pub(crate) step_aside: StepAside,
+    pub(crate) thanos_peers: Option<ThanosPeers>,
     pub(crate) metrics: Metrics,
     decoders: Arc<Semaphore>,
     limits: Limits,
@@ -109,6 +111,7 @@ impl Receiver {
             admission: Arc::new(Admission::new(max_series_memory)),
             deliveries: Deliveries::new(&rules.tenants.flags),
             step_aside: StepAside::default(),
+            thanos_peers: None,
             metrics,
             decoders: Arc::new(Semaphore::new(rules.tenants.max_concurrency().unwrap_or(cores).min(cores))),
             rules: Arc::new(rules),
@@ -186,6 +189,9 @@ impl Receiver {
             self.unclear_names.record(text);
         }
         self.deliveries.note_early(&intake.sampled);
+        if let Some(peers) = self.thanos_peers.as_ref().filter(|_| !sender.is_relabelled) {
+            peers.note(&intake, &self.rules.tenants.flags.label_name);
+        }
         let arrived = self.journal.now();
         let written = self.write(&sender.tenant, &mut intake).await;
         let now = self.journal.now();

@@ -219,11 +219,14 @@ impl farview_bootstrap::App for App {
         let common_labels =
             external.without(|name| name.ends_with("replica") || replica_labels.iter().any(|label| label == name));
         let labels_hash = common_labels.hash64() as u32;
+        let volume = membership.inherited.clone().map(|state| Volume::new(config.results.data_dir.clone(), state));
         let store = journal.clone().map(|journal| {
             let own = common_labels.clone();
+            let volume = volume.clone();
             let store = JournalStore::new(Arc::clone(&journal), limits, farview_bootstrap::memory_share(20));
-            Arc::new(store.with_labels(external.clone()).with_remarks(Arc::new(move |_| {
-                Vec::from_iter(journal.other_writers(&own, "--farview.rule-journal").map(Notice::info))
+            Arc::new(store.with_labels(external.clone()).with_remarks(Arc::new(move |request, _| {
+                let shared = journal.other_writers(&own, "--farview.rule-journal").map(Notice::info);
+                volume.iter().flat_map(|volume| volume.warnings(request, journal.now())).chain(shared).collect()
             })))
         });
 
@@ -259,7 +262,6 @@ impl farview_bootstrap::App for App {
             tracing::info!(%error, "cannot create --data-dir, so firing alerts are not saved on this machine");
         }
         let abandoned = membership.abandoned.clone();
-        let volume = membership.inherited.clone().map(|state| Volume::new(config.results.data_dir.clone(), state));
         let earlier = Arc::new(EarlierLabels::open(&results.data_dir, &external, replica_labels));
         let history = History {
             earlier,

@@ -11,6 +11,7 @@ use crate::endpoints::Endpoints;
 use crate::endpoints::siblings::LedgerMethod;
 use crate::evaluate::QueryEngine;
 use crate::request::{QueryRun, Tenancy};
+use crate::select::has_pushed_series;
 use async_trait::async_trait;
 use farview_bootstrap::{GrpcServer, GrpcServerBuilder, JsonServer};
 use farview_model::metadata::{ExemplarSeries, MetricMetadata, TsdbStatus};
@@ -140,6 +141,12 @@ impl Store for Grpc {
         // Shards are filtered here, because some stores do not support them. The limit applies to the filtered series.
         if shard.is_some() {
             request.limit = 0;
+        }
+        // The server needs the sources to combine the shares of receivers for a client of Thanos.
+        if !request.sources && self.endpoints.announcements().iter().any(|info| has_pushed_series(info)) {
+            request.sources = true;
+            // With hints, stores would then mix resolutions.
+            request.hints.take_if(|_| request.max_resolution > 0);
         }
         let mut batches = self.engine.fanout.select(&run, request)?;
         tokio::spawn(async move {

@@ -2,10 +2,10 @@
 //! late for the firing alerts.
 
 use farview_localblock::{BlockMeta, LocalBlock};
-use farview_model::{METRIC_NAME, Matcher, Samples, TimeRange};
+use farview_model::{METRIC_NAME, Matcher, Samples, TimeRange, metric_of};
 use farview_rules::Sample;
 use farview_series::{DedupFunc, SeriesReader};
-use farview_storeapi::Inherited;
+use farview_storeapi::{Inherited, Notice, SelectRequest};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -30,9 +30,14 @@ impl Volume {
 
     /// Returns the time of its last result, if the stores may not have listed its blocks yet. Times are in ms.
     pub(crate) fn unlisted_until(&self, now: i64) -> Option<i64> {
-        let state = self.state.borrow();
-        let is_recent = state.in_bucket_since().is_none_or(|since| now.saturating_sub(since) < Inherited::THANOS_SYNC);
-        (is_recent && !state.times.is_empty()).then_some(state.times.maxt)
+        self.state.borrow().unlisted_until(now)
+    }
+
+    /// Returns the [warnings](Inherited::warnings) for a request that may select its metrics.
+    pub(crate) fn warnings(&self, request: &SelectRequest, now: i64) -> Vec<Notice> {
+        let names = self.names.get().and_then(Option::as_ref);
+        let is_other = metric_of(&request.matchers).zip(names).is_some_and(|(name, all)| !all.contains(name));
+        if is_other { Vec::new() } else { self.state.borrow().warnings(request, now) }
     }
 
     /// Returns whether the write-ahead log is in a block too.

@@ -41,7 +41,7 @@ use list::List;
 use smallvec::SmallVec;
 use std::ops::Range;
 
-pub use stored::{Combined, combine_replicas, merge_overlaps};
+pub use stored::{Combined, combine_replicas, combine_shares, has_shares, merge_overlaps};
 
 /// Combines decoded samples, given as one list per source with the preferred source first. Appends the samples in
 /// `range` to `out`. If `counter` is set, a change of the source must not look like a counter reset.

@@ -21,7 +21,7 @@ mod reading;
 mod source;
 
 pub use chunk_series::{AggrChunk, ChunkData, ChunkSeries};
-pub use combine::{Combined, combine, combine_replicas, merge_overlaps};
+pub use combine::{Combined, combine, combine_replicas, combine_shares, has_shares, merge_overlaps};
 pub use counter::CounterTotal;
 pub use dedup::DedupFunc;
 pub use label_rewriter::{LabelRewriteError, LabelRewriter};

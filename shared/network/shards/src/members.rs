@@ -89,6 +89,12 @@ impl Members {
         siblings.filter(|(instance, _)| instances.insert(instance.clone())).map(|(_, sibling)| sibling).collect()
     }
 
+    /// Returns the announcements of all processes that respond at the addresses of the members. They need not belong to the group.
+    pub fn announcements(&self) -> Vec<Arc<EndpointInfo>> {
+        let Some(peers) = self.peers.as_ref().map(ServicePeers::peers) else { return Vec::new() };
+        peers.peers().iter().filter_map(|peer| Some(Arc::clone(&peer.live()?.identity))).collect()
+    }
+
     /// Returns the announcements of the other members.
     fn announced(&self, siblings: Vec<Sibling>) -> Vec<ShardsInfo> {
         let own = self.shards.info().member;

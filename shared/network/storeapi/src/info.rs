@@ -3,7 +3,7 @@
 use crate::abandoned::Abandoned;
 pub use crate::labels::{labels_from_proto, labels_to_proto};
 use crate::request::{matchers_from_proto, matchers_to_proto};
-use crate::{Holding, MissingData, SenderInfo};
+use crate::{Holding, MissingData, Notice, SelectRequest, SenderInfo};
 use bytes::Bytes;
 use farview_model::{Deletion, ENGINE_VERSION, Labels, OpenDeletion, Slots, TimeRange};
 use farview_proto::farview::LeafInfo;
@@ -225,6 +225,28 @@ impl Inherited {
             "some samples from {from} to {until} on the volume of Thanos cannot be taken over; the log of the member names the folder: \
              repair or remove it, and restart the member"
         ))
+    }
+
+    /// Returns the time of its last sample, if the stores may not have listed its blocks at the time `now`.
+    pub fn unlisted_until(&self, now: i64) -> Option<i64> {
+        let is_recent = self.in_bucket_since().is_none_or(|since| now.saturating_sub(since) < Self::THANOS_SYNC);
+        (is_recent && !self.times.is_empty()).then_some(self.times.maxt)
+    }
+
+    /// Returns the warnings for a client that does not read this announcement, such as the query service of Thanos.
+    pub fn warnings(&self, request: &SelectRequest, now: i64) -> Vec<Notice> {
+        if request.takes_infos {
+            return Vec::new();
+        }
+        let unlisted = self.unlisted_until(now).filter(|_| self.times.overlaps(request.range)).map(|until| {
+            format!(
+                "the samples until {} from the volume of Thanos may not be in the stores yet; wait 16 minutes, or use the query service \
+                 of Farview",
+                farview_model::time::rfc3339_seconds(until)
+            )
+        });
+        let lost = self.problem().filter(|_| self.lost.overlaps(request.range));
+        unlisted.into_iter().chain(lost).map(Notice::warning).collect()
     }
 
     /// Returns the time from which the bucket has these blocks, unless they are still being uploaded.

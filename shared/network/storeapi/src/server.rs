@@ -6,9 +6,10 @@ use crate::frame::{LABELS_METADATA_KEY, LabelFormat};
 use crate::{
     Frame, LabelsRequest, PartialResponse, SLOTS_METADATA_KEY, SelectRequest, Store, StoreError, TENANT_METADATA_KEY,
 };
-use farview_model::{ErrorKind, Slots, SlotsError};
+use farview_model::{ErrorKind, Slots, SlotsError, TimeRange};
 use farview_proto::thanos;
-use futures::{Stream, StreamExt, stream};
+use farview_series::{combine_shares, has_shares};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -110,7 +111,9 @@ impl ServerStreamingService<thanos::SeriesRequest> for SeriesMethod {
             let policy = request.partial_response;
             let sources = request.sources;
             let skip_chunks = request.skip_chunks;
+            let range = request.range;
             let frames = store.select(request).await?;
+            let frames = frames.and_then(move |frame| with_combined_shares(frame, sources, range));
             let frames =
                 frames.then(move |frame| in_supported_encodings(frame, encodings, policy)).flat_map(stream::iter);
             let frames = frames.flat_map(move |mut frame| {
@@ -164,6 +167,24 @@ impl UnaryService<thanos::LabelValuesRequest> for LabelValuesMethod {
             Ok(Response::new(thanos::LabelValuesResponse { values: answer.values, warnings, hints: None }))
         })
     }
+}
+
+/// Combines the samples that receivers of Thanos and of Farview have of one series, unless the client takes their `sources`. The query service
+/// of Thanos would take them for replicas, and skip samples and stale markers.
+async fn with_combined_shares(frame: Frame, sources: bool, range: TimeRange) -> Result<Frame, StoreError> {
+    let mut series = match frame {
+        Frame::Series(series) if !sources && series.iter().any(|one| has_shares(&one.chunks)) => series,
+        frame => return Ok(frame),
+    };
+    let combine = move || {
+        for one in series.iter_mut().filter(|one| has_shares(&one.chunks)) {
+            combine_shares(&mut one.chunks, range)
+                .map_err(|error| StoreError::new(ErrorKind::Corrupt, format!("a chunk of {}: {error}", one.labels)))?;
+        }
+        Ok(Frame::Series(series))
+    };
+    let combined = tokio::task::spawn_blocking(combine).await;
+    combined.map_err(|error| StoreError::new(ErrorKind::Internal, error.to_string()))?
 }
 
 /// Converts a frame to encodings that the client supports.

@@ -57,8 +57,8 @@ pub struct JournalStore {
     labels: Labels,
 }
 
-/// Returns what the service of a member has to say about the series for a request.
-pub type Remarks = Arc<dyn Fn(&SelectRequest) -> Vec<Notice> + Send + Sync>;
+/// Returns what the service of a member has to say about the series for a request. The second argument is false if no member has any.
+pub type Remarks = Arc<dyn Fn(&SelectRequest, bool) -> Vec<Notice> + Send + Sync>;
 
 /// The data from which a request is answered.
 struct Scope {
@@ -275,7 +275,7 @@ impl JournalStore {
     /// Returns a store for the reads of the service itself. It shares the memory of this one.
     #[must_use]
     pub fn without_limits(&self) -> Self {
-        Self { limits: AnswerLimits::default(), ..self.clone() }
+        Self { limits: AnswerLimits::default(), remarks: None, ..self.clone() }
     }
 
     /// Returns the journal that it serves.
@@ -482,9 +482,11 @@ impl Store for JournalStore {
             true => View::new(local_now(), local_now(), true),
             false => View::new(request.began.unwrap_or(arrived), arrived, is_alone),
         };
+        let found = self.sorted(&request, scope.slots, view).await?;
+        let may_have_series = !found.found.is_empty() || scope.slots != Slots::ALL;
         let mut infos = Vec::new();
         let evicted = self.journal.evicted(&request.matchers, request.range);
-        for notice in self.remarks.iter().flat_map(|remarks| remarks(&request)).chain(evicted) {
+        for notice in self.remarks.iter().flat_map(|remarks| remarks(&request, may_have_series)).chain(evicted) {
             match notice.is_info {
                 // As a warning, it would make rules wait.
                 true if notice.is_hint() => infos.extend(request.sources.then_some(Frame::Warning(notice))),
@@ -492,7 +494,6 @@ impl Store for JournalStore {
                 false => scope.missing.push(notice),
             }
         }
-        let found = self.sorted(&request, scope.slots, view).await?;
         if !is_alone && scope.missing.is_empty() && self.journal.may_split_writes(&request, view, &scope.progress) {
             infos.push(Frame::Warning(notice::parts_of_writes()));
         }

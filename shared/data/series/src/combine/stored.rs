@@ -68,6 +68,28 @@ pub fn combine_replicas(chunks: &[AggrChunk], func: DedupFunc, range: TimeRange)
     Ok(Combined { chunks, may_have_two_servers: lists.iter().any(|list| list.may_have_two_servers) })
 }
 
+/// Returns whether raw chunks of a receiver of Thanos overlap those of another kind of source. Each may then have a share of the samples.
+/// `chunks` must be sorted by start time.
+pub fn has_shares(chunks: &[AggrChunk]) -> bool {
+    let mut ends = [i64::MIN; 2];
+    chunks.iter().filter(|chunk| !chunk.is_downsampled()).any(|chunk| {
+        let kind = usize::from(chunk.source.as_ref().is_some_and(|source| source.is_of_thanos_receiver));
+        ends[kind] = ends[kind].max(chunk.maxt);
+        chunk.mint <= ends[1 - kind]
+    })
+}
+
+/// Combines the raw chunks of a series that [has shares](has_shares), for a reader that would take these for replicas.
+///
+/// # Errors
+/// [`ChunkError`] if a chunk cannot be decoded.
+pub fn combine_shares(chunks: &mut Vec<AggrChunk>, range: TimeRange) -> Result<(), ChunkError> {
+    let raw = Vec::from_iter(chunks.extract_if(.., |chunk| !chunk.is_downsampled()));
+    chunks.extend(combine_replicas(&raw, DedupFunc::Fill, range)?.chunks);
+    chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
+    Ok(())
+}
+
 fn penalty(chunks: &[AggrChunk], lists: &[List<'_>]) -> Result<Vec<AggrChunk>, ChunkError> {
     let samples = |list: &List<'_>| {
         let mut lane = list.lane(UNKNOWN_INTERVAL);
