@@ -3,9 +3,11 @@
 use super::bucket::{push, push_zeros, scrapes};
 use super::silent_agents::series;
 use super::{addresses, arrival, now, rule_arguments, shown_rule, start};
+use axum::Form;
+use axum::http::{HeaderMap, StatusCode, Uri};
 use farview_integration::Farview;
 use farview_integration::alerts::{Inbox, Received};
-use farview_integration::process::Answer;
+use farview_integration::process::{Answer, http};
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -387,6 +389,55 @@ async fn results_from_just_before_an_outage_was_known_are_corrected_and_keep_an_
     let is_evaluated = async || shown_rule(&ruler, "Low").await["health"] == "ok";
     farview_testkit::until("the rule has all data", is_evaluated).await;
     assert_eq!(shown_rule(&ruler, "Low").await["state"], "inactive");
+}
+
+/// Starts a proxy that leaves out the parameters and the headers of responses which only Farview's query service has.
+async fn plain_proxy(query: SocketAddr) -> SocketAddr {
+    let forward = async move |uri: Uri, mut headers: HeaderMap, Form(mut form): Form<Vec<(String, String)>>| {
+        form.retain(|(name, _)| !name.starts_with("farview_"));
+        headers.remove("content-length");
+        match http().post(format!("http://{query}{}", uri.path())).headers(headers).form(&form).send().await {
+            Ok(response) => (response.status(), response.bytes().await.unwrap_or_default()),
+            Err(_) => (StatusCode::BAD_GATEWAY, Default::default()),
+        }
+    };
+    let listener = tokio::net::TcpListener::bind(addresses().0).await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(forward)).await });
+    address
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_does_not_end_on_early_results_if_the_query_service_takes_no_corrections() {
+    const RULES: &str = "groups: [{name: a, rules: [
+        {record: 'cluster:seen', expr: 'count by (cluster) (present_over_time(up[8s])) or 0 * count by (cluster) (up)'},
+        {alert: Own, expr: 'min_over_time(cluster:seen[1h]) > 0'}, {alert: Short, expr: 'max_over_time(cluster:seen[1h]) > 0 and on () failed > 0'}]}]";
+    const READER: &str = "groups: [{name: b, rules: [{alert: Other, expr: 'min_over_time(cluster:seen[1h]) > 0'}]}]";
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let (receiver, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    let end = (now() + 30_000) / 5_000 * 5_000;
+    push(&url, &[series("a", "up", "a", ones(end - 20 * 60_000, end))]).await;
+    let of_query = addresses();
+    let proxy = plain_proxy(of_query.0).await;
+    let own = ruler(dir, ("own", "ruler"), RULES, proxy, &inbox).await;
+    let other = ruler(dir, ("other", "ruler"), READER, proxy, &inbox).await;
+    let _query = query_service(dir, of_query, &[&receiver, &own, &other]).await;
+    for seconds in [10, 45, 85] {
+        farview_testkit::until("the outage lasts", async || now() > end + seconds * 1_000).await;
+    }
+    let incident = [(end + 50_000, 1.0), (end + 55_000, 0.0)].into_iter();
+    push(&url, &[series("a", "up", "a", ones(end + 5_000, end + 9 * 60_000)), series("a", "failed", "a", incident)])
+        .await;
+    arrival(&inbox, "Short", 0, Received::is_firing).await;
+    for (ruler, name) in [(&own, "Own"), (&other, "Other")] {
+        let names_cause =
+            async || shown_rule(ruler, name).await["lastError"].to_string().contains("takes no corrections");
+        farview_testkit::until("the rule names the cause", names_cause).await;
+        arrival(&inbox, name, now() + 10_000, Received::is_firing).await;
+        assert!(inbox.named(name).iter().all(Received::is_firing), "{:#?}", inbox.named(name));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

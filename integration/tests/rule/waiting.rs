@@ -169,6 +169,42 @@ async fn a_slow_group_skips_times_and_reaches_the_present() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_slow_group_sends_the_incident_of_an_outage() {
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    // The times at which the data were missing. Only the first one has the incident.
+    let missing = std::sync::Arc::new(parking_lot::Mutex::new(Vec::new()));
+    let answer = async move |Form(form): Form<HashMap<String, String>>| {
+        let time = |name: &str| form.get(name).map(|text| text.parse::<f64>().unwrap());
+        let is_rule = form["query"] == "failed";
+        if is_rule {
+            tokio::time::sleep(Duration::from_secs(3)).await;
+        }
+        let mut missing = missing.lock();
+        let lacks_data = is_rule && missing.len() < 4;
+        missing.extend(time("time").filter(|_| lacks_data));
+        let times = time("time").or(time("start"))..=time("time").or(time("end"));
+        let incident = missing.first().copied().filter(|time| is_rule && !lacks_data && times.contains(&Some(*time)));
+        let (kind, result) = match time("time") {
+            Some(_) => ("vector", incident.map(|time| json!({"metric": {}, "value": [time, "1"]}))),
+            None => ("matrix", incident.map(|time| json!({"metric": {}, "values": [[time, "1"]]}))),
+        };
+        let warnings = Vec::from_iter(lacks_data.then_some("a store does not answer"));
+        Json(
+            json!({"status": "success", "warnings": warnings, "data": {"resultType": kind, "result": Vec::from_iter(result)}}),
+        )
+    };
+    let listener = tokio::net::TcpListener::bind(addresses().0).await.unwrap();
+    let mut args = rule_arguments(dir.path(), "groups: [{name: a, rules: [{alert: Failed, expr: failed}]}]", &inbox);
+    args.push(format!("--query={}", listener.local_addr().unwrap()));
+    args.push(format!("--data-dir={}", dir.path().display()));
+    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(answer)).await });
+    let ruler = start(dir.path(), "rule", addresses(), &args).await;
+    arrival(&inbox, "Failed", 0, Received::is_firing).await;
+    assert!(ruler.metric("prometheus_rule_group_iterations_missed_total", "").await.unwrap() > 0.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_alert_keeps_its_start_if_the_ruler_stops_during_its_first_evaluation() {
     let dir = tempfile::tempdir().unwrap();
     let inbox = Inbox::start(None).await.unwrap();

@@ -92,8 +92,8 @@ pub(crate) struct Selector {
     pub(crate) matchers: Vec<Matcher>,
     /// Its metric, if it selects a single one.
     pub(crate) metric: Option<String>,
-    /// Whether it reads earlier samples than the last one, through a range or an offset.
-    pub(crate) reads_past: bool,
+    /// The time by which a range or an offset reaches into the past, in ms.
+    pub(crate) reach: i64,
     /// Its metric, if this ruler records that.
     pub(crate) recorded: Option<String>,
 }
@@ -268,7 +268,7 @@ impl Book {
                     text: selector_text(&selector.matchers),
                     matchers: selector.matchers.to_vec(),
                     metric: metric.map(str::to_owned),
-                    reads_past: reach > 0,
+                    reach,
                     recorded: recorded.map(str::to_owned),
                 });
                 let names_alerts = |one: &Matcher| one.name() == "alertname" && !one.matches("");

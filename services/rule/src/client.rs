@@ -305,6 +305,9 @@ impl Client {
                 && input.writer().is_none_or(|writer| self.writers.lock().contains(&writer))
         };
         answer.missing.retain(|input| !input.is_of_replica(&self.ruler) && !is_own(input));
+        if answer.is_from_farview {
+            self.late_backlogs.note_farview();
+        }
         self.silent_agents.add(std::mem::take(&mut answer.silent_agents));
         answer.late_backlog.into_iter().for_each(|times| self.late_backlogs.add(times, crate::clock::now()));
         answer.early_results.into_iter().for_each(|times| self.late_backlogs.add_early(times));
@@ -316,6 +319,11 @@ impl Client {
             *self.expiry.lock() = Some((Instant::now(), text.clone()));
         }
         Ok(answer)
+    }
+
+    /// Returns whether the query services take the [corrections](Query::corrections) of recorded series.
+    pub(crate) fn can_send_corrections(&self) -> bool {
+        self.late_backlogs.has_farview() && (!self.http.is_empty() || self.local.is_some())
     }
 
     /// Repeats a query if other rulers may have corrections of the recorded series in its answer.

@@ -4,7 +4,8 @@
 //! cursors have reached the current time or the interval is over. A rule that waits does not hold up the others.
 //!
 //! Missed times are evaluated in order before the current one, but only for a part of the interval. The remaining ones become
-//! [gaps](crate::status::gaps), and so do results that depend on missing data. Gaps are filled between two evaluations.
+//! [gaps](crate::status::gaps), and so do results that depend on missing data. Gaps are filled between two evaluations. An [overloaded](overload)
+//! group has no time there, and pauses its evaluations for them.
 //!
 //! The task can be dropped at any point and started again with the same rules.
 //!
@@ -28,6 +29,7 @@ mod offset;
 mod order;
 mod other_rulers;
 mod overlap;
+mod overload;
 mod rebuild;
 pub(crate) mod refused;
 mod resume;
@@ -35,6 +37,7 @@ mod rule;
 mod scope;
 mod sent;
 mod unanswered;
+mod uncorrected;
 mod visibility;
 mod written_corrections;
 
@@ -80,10 +83,14 @@ pub(crate) struct GroupRun {
     overruns: u32,
     /// Whether the last evaluation took so long that missed times have no room before the present. They are then skipped.
     is_hurried: bool,
+    /// The duration of the last evaluation, in ms.
+    last_duration: i64,
     /// Number of intervals in a row whose rest was too short to fill any gap.
     starved: u32,
     /// Number of times that are filled at once. It shrinks if they do not fit between two evaluations.
     steps: i64,
+    /// The same number for a [pause](overload).
+    steps_in_pause: i64,
     /// Whether an evaluation or a fill has begun since the progress was written.
     has_progressed: bool,
     /// The running read of the past. With a distant bucket, it can take longer than the time between two evaluations.
@@ -97,8 +104,10 @@ impl GroupRun {
             rules,
             overruns: 0,
             is_hurried: false,
+            last_duration: 0,
             starved: 0,
             steps: MAX_STEPS,
+            steps_in_pause: MAX_STEPS,
             has_progressed: false,
             reading: JoinSet::new(),
         }
@@ -133,7 +142,7 @@ impl GroupRun {
                 if timeout(spare, Box::pin(self.use_spare_time())).await.is_ok() {
                     self.starved = 0;
                 } else if self.starved >= SLOW_AFTER {
-                    self.rules.iter_mut().for_each(|rule| rule.give_up_gaps(&self.scope));
+                    Box::pin(self.fill_in_pause()).await;
                 }
             }
             if self.rules.iter().any(|rule| rule.may_end_held_alert(&self.scope)) {
@@ -314,6 +323,7 @@ impl GroupRun {
             }
             if is_last || !self.rules.iter().any(|rule| rule.is_due(t)) {
                 self.scope.metrics.iterated(began, seconds, samples);
+                self.last_duration = (seconds * 1_000.0) as i64;
                 let has_overrun = seconds * 1_000.0 > interval as f64 && !self.rules.iter().any(|rule| rule.is_due(t));
                 self.is_hurried = has_overrun && seconds * 2_000.0 > MIN_CATCH_UP as f64;
                 self.overruns = if has_overrun { self.overruns.saturating_add(1) } else { 0 };
@@ -404,11 +414,20 @@ impl GroupRun {
 
     /// Fills the oldest times of the gaps whose data have returned. Returns false if there are none.
     async fn fill(&mut self) -> bool {
-        let Self { scope, rules, .. } = self;
-        let first = rules.iter().filter_map(|rule| rule.ready_gap(scope)).map(|gap| gap.first).min();
-        let Some(first) = first else { return false };
-        let interval = scope.group().schedule.interval;
         let steps = self.steps;
+        let Some(last) = self.end_of_fill(steps) else { return false };
+        self.steps = (steps / 2).max(1);
+        self.fill_until(last).await;
+        self.steps = (steps * 2).min(MAX_STEPS);
+        self.confirm_all().await;
+        true
+    }
+
+    /// Returns the last time of a fill with at most this number of times, if the data of some gap have returned.
+    fn end_of_fill(&self, steps: i64) -> Option<i64> {
+        let Self { scope, rules, .. } = self;
+        let first = rules.iter().filter_map(|rule| rule.ready_gap(scope)).map(|gap| gap.first).min()?;
+        let interval = scope.group().schedule.interval;
         // A later rule must not get ahead of a reader from which its results cannot be hidden.
         let with_followers =
             rules.iter().filter(|rule| !rule.entry(scope).followers.is_empty() && rule.entry(scope).earlier.is_none());
@@ -416,16 +435,15 @@ impl GroupRun {
             .flat_map(|rule| rule.wanted_gaps(scope))
             .filter(|gap| gap.last >= first)
             .map(|gap| gap.first - interval);
-        let last = ends.fold(first + (steps - 1) * interval, i64::min).max(first);
+        Some(ends.fold(first + (steps - 1) * interval, i64::min).max(first))
+    }
+
+    async fn fill_until(&mut self, last: i64) {
         self.has_progressed = true;
-        self.steps = (steps / 2).max(1);
         for at in 0..self.rules.len() {
             self.confirm_inputs(at).await;
             self.rules[at].fill(&self.scope, last).await;
         }
-        self.steps = (steps * 2).min(MAX_STEPS);
-        self.confirm_all().await;
-        true
     }
 
     async fn confirm_inputs(&mut self, at: usize) {

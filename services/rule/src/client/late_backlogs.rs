@@ -112,6 +112,17 @@ impl LateBacklogs {
         early[std::mem::replace(seen, early.len())..].to_vec()
     }
 
+    /// Returns the last of these times that may have early results.
+    pub(crate) fn last_early_time(&self, times: TimeRange) -> Option<i64> {
+        let early = &self.state.lock().early;
+        early.iter().filter(|one| one.overlaps(times)).map(|one| one.maxt.min(times.maxt)).max()
+    }
+
+    /// Records that a query service of Farview has answered.
+    pub(super) fn note_farview(&self) {
+        self.state.lock().has_farview = true;
+    }
+
     /// Returns whether some ruler may record a metric.
     pub(crate) fn is_recorded(&self, metric: &str) -> bool {
         let recorded = &self.state.lock().recorded;
@@ -138,7 +149,6 @@ impl LateBacklogs {
             let answer = client.probe_backlogs(TimeRange::new(asked - lookback, asked)).await;
             if let Ok(answer) = &answer {
                 let mut state = self.state.lock();
-                state.has_farview |= answer.is_from_farview;
                 state.has_senders = answer.notes.iter().any(|note| notice::quotes_steady_senders(note));
                 let recorded = answer.notes.iter().flat_map(|note| notice::parse_recorded_metrics(note));
                 state.recorded = recorded.map(str::to_owned).collect();

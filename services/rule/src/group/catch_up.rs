@@ -21,7 +21,7 @@ use crate::notifier::late::GROUP_WAIT;
 use crate::status::Health;
 use crate::status::gaps::Gap;
 use farview_model::rules::AlertState;
-use farview_model::{Labels, METRIC_NAME, is_stale_nan};
+use farview_model::{Labels, METRIC_NAME, TimeRange, is_stale_nan};
 use farview_rules::{
     ALERT_STATE, ALERTS, AffectedResults, Alert, Notification, Pattern, RuleState, Sample, Strategy, Unknown,
 };
@@ -62,9 +62,9 @@ fn is_fed_back(entry: &RuleEntry, series: &Labels) -> bool {
 impl RuleRun {
     /// Returns the answer for each time, or the reason why the query is refused. Returns `None` if no query service answers.
     pub(super) async fn answers(&self, scope: &Scope, times: &[i64]) -> Option<Vec<Result<Answer, String>>> {
-        let Some(last) = times.last() else { return Some(Vec::new()) };
+        let Some((first, last)) = times.first().zip(times.last()) else { return Some(Vec::new()) };
         let read = || Box::pin(self.uncorrected_answers(scope, times));
-        let (mut answers, uncorrected) = self.with_corrections(scope, *last, read).await;
+        let (mut answers, uncorrected) = self.with_corrections(scope, TimeRange::new(*first, *last), read).await;
         answers.iter_mut().flatten().flatten().for_each(|answer| answer.missing.extend(uncorrected.iter().cloned()));
         answers
     }

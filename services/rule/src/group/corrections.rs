@@ -36,7 +36,7 @@ const RETRY_AFTER: i64 = 30_000;
 const ROUNDING: f64 = 1e-9;
 
 /// Returns the recording rules that a rule reads, directly or not. Each comes after those that it reads, unless they form a cycle.
-fn recorders(book: &Book, reader: usize) -> Vec<usize> {
+pub(super) fn recorders(book: &Book, reader: usize) -> Vec<usize> {
     let mut ordered = Vec::new();
     let mut seen = HashSet::new();
     let mut open = vec![(reader, false)];
@@ -211,15 +211,18 @@ impl Comparison {
 }
 
 impl RuleRun {
-    /// Calls `read` after the results that the rule reads up to the time `last` have been corrected. Also returns the data that
+    /// Calls `read` after the results that the rule reads at these evaluation times have been corrected. Also returns the data that
     /// this has lacked.
     pub(super) async fn with_corrections<T, F: Future<Output = T>>(
         &self,
         scope: &Scope,
-        last: i64,
+        times: TimeRange,
         read: impl Fn() -> F,
     ) -> (T, Vec<MissingInput>) {
         let reader = self.number;
+        let last = times.maxt;
+        let uncorrected =
+            || arriving_backlog(scope, reader).into_iter().chain(self.alerts_with_wrong_inputs(scope, times));
         let is_due = || {
             let mut all = recorders(&scope.board.book, reader).into_iter();
             all.any(|number| !unchecked_times(scope, number, last).is_empty())
@@ -228,14 +231,14 @@ impl RuleRun {
             let result = read().await;
             // After a start, only the answer tells of a backlog.
             if !is_due() {
-                return (result, Vec::from_iter(arriving_backlog(scope, reader)));
+                return (result, uncorrected().collect());
             }
         }
         let missing = timeout(scope.time_for_second_query(), Box::pin(correct_inputs(scope, reader, last))).await;
         let unfinished =
             || vec![MissingInput::of(RESULTS, "recorded series are being computed again for a late backlog")];
         let mut missing = missing.ok().flatten().unwrap_or_else(unfinished);
-        missing.extend(arriving_backlog(scope, reader));
+        missing.extend(uncorrected());
         (read().await, missing)
     }
 

@@ -322,7 +322,7 @@ impl RuleRun {
             let inputs = inputs::of_present(scope, this.number, t);
             (this.query(scope, t, &inputs).await, inputs)
         };
-        let ((answer, mut inputs), uncorrected) = self.with_corrections(scope, t, read).await;
+        let ((answer, mut inputs), uncorrected) = self.with_corrections(scope, TimeRange::new(t, t), read).await;
         let mut missing_inputs = [std::mem::take(&mut inputs.missing_inputs), uncorrected].concat();
         let (mut result, missing, has_warnings) = match answer {
             Err(Failure::Unavailable(text)) => {
@@ -383,7 +383,7 @@ impl RuleRun {
         self.plan_resend(scope, t, applied.is_ok(), is_late);
         let unseen = inputs::unseen(scope, self.number, t);
         let is_evaluated = !affected.is_total() && unseen.is_empty();
-        missing_inputs.extend(unseen);
+        missing_inputs.extend(unseen.into_iter().chain(self.describe_wrong_inputs(scope, t)));
         self.affected = affected;
         self.replay_before_silences(scope);
         match &applied {

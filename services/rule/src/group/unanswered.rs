@@ -129,7 +129,7 @@ pub(super) async fn keep(
 pub(super) struct Rules<'a> {
     all: Vec<&'a RuleEntry>,
     /// Whether they read recorded series of another ruler, which may be derived from any series in any way.
-    reads_other_ruler: bool,
+    pub(super) reads_other_ruler: bool,
 }
 
 impl<'a> Rules<'a> {
@@ -146,7 +146,7 @@ impl<'a> Rules<'a> {
     /// Returns whether a result changes as soon as a scrape is overdue. Without a range, the last samples count for the whole lookback.
     pub(super) fn has_range(&self) -> bool {
         self.reads_other_ruler
-            || self.all.iter().flat_map(|entry| &entry.selectors).any(|selector| selector.reads_past)
+            || self.all.iter().flat_map(|entry| &entry.selectors).any(|selector| selector.reach > 0)
             || self.all.iter().any(|entry| entry.rule.query.contains("timestamp("))
     }
 
@@ -162,7 +162,16 @@ impl<'a> Rules<'a> {
         self.reads_other_ruler || selectors.any(|one| one.metric.as_deref().is_none_or(|metric| metric == ALERTS))
     }
 
-    fn keeps(&self, label: &str) -> bool {
+    /// Returns the time by which their ranges and offsets together reach into the past of recorded series, in ms, unless it is zero.
+    pub(super) fn reach(&self) -> Option<i64> {
+        let of_rule = |entry: &&RuleEntry| {
+            let foreign = entry.selectors.iter().filter(|one| self.reads_other_ruler && one.recorded.is_none());
+            foreign.map(|one| one.reach).fold(entry.reach, i64::max)
+        };
+        Some(self.all.iter().map(of_rule).fold(0, i64::saturating_add)).filter(|reach| *reach > 0)
+    }
+
+    pub(super) fn keeps(&self, label: &str) -> bool {
         self.all.iter().all(|entry| entry.kept.keeps(label))
     }
 

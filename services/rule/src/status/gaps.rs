@@ -89,11 +89,12 @@ impl Gaps {
         self.add(gap, interval);
     }
 
-    /// Joins the oldest gaps until at most `count` are left.
+    /// Joins the oldest gaps until at most `count` are left. That of an outage would never end if it took in the times that a slow group skips.
     pub(crate) fn limit(&mut self, count: usize) {
         while self.0.len() > count.max(1) {
-            let second = self.0.remove(1);
-            self.0[0].join(&second);
+            let at = self.0.array_windows().position(|[a, b]| a.is_skipped == b.is_skipped).unwrap_or(0);
+            let second = self.0.remove(at + 1);
+            self.0[at].join(&second);
         }
     }
 
@@ -173,6 +174,15 @@ mod tests {
         (0..1_000).for_each(|n| gaps.add(Gap::new(n * 20, n * 20, AffectedResults::total("a")), 10));
         assert_eq!(gaps.0.len(), MAX_GAPS);
         assert!((0..1_000).all(|n| gaps.iter().any(|gap| (gap.first..=gap.last).contains(&(n * 20)))));
+    }
+
+    #[test]
+    fn the_gap_of_an_outage_does_not_grow_while_a_slow_group_skips_times() {
+        let mut gaps = Gaps::default();
+        for n in 0..1_000 {
+            gaps.add(Gap { is_skipped: n > 0, ..Gap::new(n * 20, n * 20, AffectedResults::total(MISSED)) }, 10);
+        }
+        assert_eq!(Vec::from_iter(gaps.iter().filter(|gap| !gap.is_skipped).map(|gap| gap.last)), [0]);
     }
 
     #[test]

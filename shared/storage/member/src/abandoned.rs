@@ -3,9 +3,10 @@
 //! Each member adds the entries that it gets to one object of its journal.
 
 use farview_journal::DECLARED_GONE;
+use farview_model::{Labels, TimeRange};
 use farview_objstore::{Bucket, BucketError};
 use farview_proto::thanos::info::FarviewAbandoned;
-use farview_storeapi::Abandoned;
+use farview_storeapi::{Abandoned, AbandonedKind, SenderInfo};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +32,14 @@ impl AbandonedList {
     /// Returns the time at which a sender was last declared gone, in Unix ms.
     pub(crate) fn declared_at(&self, name: &str) -> Option<i64> {
         self.entries.lock().iter().filter(|one| one.address == name).map(|one| one.declaration).max()
+    }
+
+    /// Returns the entries of [`SenderInfo::EARLY_RESULTS`].
+    pub(crate) fn early_results(&self) -> Vec<SenderInfo> {
+        let entries = self.entries.lock();
+        let early = entries.iter().filter(|one| one.kind() == AbandonedKind::EarlyResults);
+        let times = |one: &Abandoned| TimeRange::new(one.since, one.declaration);
+        early.map(|one| SenderInfo::of_early_results(Labels::from_pairs(&one.labels), times(one))).collect()
     }
 
     /// Adds entries at a time in Unix ms.

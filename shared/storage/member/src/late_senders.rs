@@ -30,7 +30,7 @@ pub type Announcements = Box<dyn Fn() -> Vec<SenderInfo> + Send + Sync>;
 #[derive(Default)]
 struct State {
     senders: Senders,
-    /// The senders whose backlogs came too late for rules.
+    /// The senders whose backlogs came too late for rules, and the entries of early results.
     late_backlogs: Vec<SenderInfo>,
 }
 
@@ -68,9 +68,8 @@ impl WithLateSenders {
         let names = BTreeSet::from_iter(current.iter().map(|info| &info.name));
         state.senders.observe(&current, &names, &mut [], self.store.journal().now());
         state.late_backlogs = late;
-        state
-            .late_backlogs
-            .retain(|info| info.labels.get(METRIC_NAME).is_none() && !SenderInfo::names_early_results(&info.name));
+        state.late_backlogs.retain(|info| info.labels.get(METRIC_NAME).is_none());
+        state.late_backlogs.extend(self.abandoned.early_results());
     }
 
     fn notices(&self, request: &SelectRequest) -> Vec<Notice> {
