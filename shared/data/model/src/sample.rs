@@ -87,6 +87,24 @@ impl Samples {
         })
     }
 
+    /// Returns the values of some runs of floats whose distances alternate, such as 10 s, 20 s, 10 s. Two servers with the same labels have such
+    /// times. Only the ends and a few places between them are examined.
+    pub fn runs_of_two_servers(&self) -> impl Iterator<Item = &[f64]> {
+        const LENGTH: usize = 8;
+        const STEP: usize = 64;
+        /// Deviation of scrape times that Prometheus corrects, and the usual delay of a late scrape. In ms.
+        const ALIGNED_WITHIN: u64 = 2;
+        const JITTER: u64 = 10;
+        let alternate = |times: &[i64]| {
+            let distance = |at: usize| times[at + 1].saturating_sub(times[at]);
+            distance(0).abs_diff(distance(1)) > JITTER
+                && (2..LENGTH - 1).all(|at| distance(at).abs_diff(distance(at % 2)) <= ALIGNED_WITHIN)
+        };
+        let last = self.timestamps.len().checked_sub(LENGTH).filter(|_| self.windows.is_empty());
+        let starts = last.into_iter().flat_map(|last| (0..last).step_by(STEP).chain([last]));
+        starts.filter(move |at| alternate(&self.timestamps[*at..][..LENGTH])).map(|at| &self.values[at..][..LENGTH])
+    }
+
     /// Removes all samples but keeps the allocated memory.
     pub fn clear(&mut self) {
         self.timestamps.clear();

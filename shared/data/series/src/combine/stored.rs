@@ -79,14 +79,23 @@ pub fn has_shares(chunks: &[AggrChunk]) -> bool {
     })
 }
 
-/// Combines the raw chunks of a series that [has shares](has_shares), for a reader that would take these for replicas.
+/// Combines the raw chunks of a series that [has shares](has_shares), for a reader that would take these for replicas. They stay as they are if
+/// they may be those of two servers.
 ///
 /// # Errors
 /// [`ChunkError`] if a chunk cannot be decoded.
 pub fn combine_shares(chunks: &mut Vec<AggrChunk>, range: TimeRange) -> Result<(), ChunkError> {
-    let raw = Vec::from_iter(chunks.extract_if(.., |chunk| !chunk.is_downsampled()));
-    chunks.extend(combine_replicas(&raw, DedupFunc::Fill, range)?.chunks);
-    chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
+    let raw = Vec::from_iter(chunks.iter().filter(|chunk| !chunk.is_downsampled()).cloned());
+    let combined = combine_replicas(&raw, DedupFunc::Fill, range)?;
+    let mut samples = Samples::default();
+    for chunk in combined.chunks.iter().filter_map(AggrChunk::raw) {
+        chunk.decode(range, &mut samples)?;
+    }
+    if !combined.may_have_two_servers && samples.runs_of_two_servers().next().is_none() {
+        chunks.retain(AggrChunk::is_downsampled);
+        chunks.extend(combined.chunks);
+        chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
+    }
     Ok(())
 }
 

@@ -1213,3 +1213,24 @@ fn a_series_stays_ended_if_the_range_has_only_sparse_shares_of_a_pair() {
         assert!(got.last().is_some_and(|(_, value)| value.is_nan()), "{got:?}");
     }
 }
+
+#[test]
+fn shares_are_combined_for_thanos_unless_they_may_be_two_servers() {
+    let chunk = |times: Vec<i64>, is_of_thanos_receiver: bool| {
+        let replica = Labels::from_pairs(is_of_thanos_receiver.then_some(("receive_replica", "0")));
+        let source = Some(Arc::new(Source { replica, is_of_thanos_receiver, ..Source::default() }));
+        let data = ChunkData::Raw(Chunk::encode_xor(&times, &vec![1.0; times.len()]));
+        AggrChunk { mint: times[0], maxt: times[times.len() - 1], data, source }
+    };
+    let are_combined = |of_thanos: Vec<i64>, of_farview: Vec<i64>| {
+        let mut chunks = vec![chunk(of_thanos, true), chunk(of_farview, false)];
+        assert!(has_shares(&chunks));
+        combine_shares(&mut chunks, TimeRange::ALL).unwrap();
+        chunks.is_sorted_by(|a, b| a.maxt < b.mint)
+    };
+    let server = |count: i64, offset: i64| Vec::from_iter((0..count).map(|scrape| scrape * 30_000 + offset));
+    let (of_thanos, of_farview) = server(40, 0).into_iter().partition(|time| time % 90_000 == 0);
+    assert!(are_combined(of_thanos, of_farview));
+    assert!(!are_combined(server(6, 0), server(6, 4_100)));
+    assert!(!are_combined(server(100, 0), server(100, 10_000)));
+}

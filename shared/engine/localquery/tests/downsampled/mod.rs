@@ -391,6 +391,19 @@ fn a_gap_before_the_last_window_of_a_chunk_has_an_info() {
 }
 
 #[test]
+fn the_samples_of_two_servers_in_one_series_have_an_info() {
+    let has_info = |function: &str, offset: i64, skew: f64| {
+        let second = steady(MINUTE, offset).into_iter().map(|(t, value)| (t, value + skew));
+        let mut points = Vec::from_iter(steady(MINUTE, 0).into_iter().chain(second));
+        points.sort_by_key(|(t, _)| *t);
+        let answer = Stored::default().with("a", 0, &points).ask(&format!("{function}(x[10m])"), 5 * HOUR);
+        answer.infos.concat().contains("two rhythms")
+    };
+    assert!(has_info("count_over_time", 4_100, 0.0) && !has_info("count_over_time", MINUTE / 2, 0.0));
+    assert!(has_info("rate", 4_100, 100.0) && !has_info("rate", 4_100, 0.0));
+}
+
+#[test]
 fn resets_of_raw_samples_count_beside_downsampled_data() {
     let points: Vec<_> = steady(MINUTE, 7_000).into_iter().map(|(t, _)| (t, (t % (20 * HOUR)) as f64)).collect();
     let stored = Stored::default().with_blocks("a", &[(10 * HOUR, HOUR), (END, 0)], &points);

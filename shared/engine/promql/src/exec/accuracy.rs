@@ -13,6 +13,18 @@ pub(super) struct ResolutionCheck {
     pub(super) span: Span,
 }
 
+/// Returns whether a function would be wrong if the samples were those of two servers, and they look like that. A counter is wrong only if
+/// the two disagree, because each decrease counts as a reset.
+fn has_two_senders(func: &str, samples: &Samples) -> bool {
+    match func {
+        "count_over_time" | "sum_over_time" => samples.runs_of_two_servers().next().is_some(),
+        "rate" | "irate" | "increase" | "resets" => {
+            samples.runs_of_two_servers().any(|values| values.array_windows().filter(|[a, b]| b < a).count() > 1)
+        }
+        _ => false,
+    }
+}
+
 impl ResolutionCheck {
     /// Adds the annotations for the samples of one series.
     pub(super) fn annotate(&self, to: &Annotations, samples: &Samples) {
@@ -21,6 +33,10 @@ impl ResolutionCheck {
             && let Some(text) = Samples::two_servers_info(func)
         {
             to.info(*span, text);
+        }
+        if has_two_senders(func, samples) {
+            let text = "the samples of a series alternate between two rhythms; if two servers write it, give them a replica label";
+            to.info(*span, format!("{func} may be too high, because {text}"));
         }
         let Some(coarsest) = samples.windows.iter().map(|window| window.resolution).max() else { return };
         if coarsest > sufficient_resolution(func, *range) {
