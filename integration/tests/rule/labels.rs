@@ -203,12 +203,14 @@ async fn results_count_once_when_the_offset_changes_together_with_a_change_of_la
     assert_eq!(pending_since(&ruler).await, since);
 }
 
-/// Starts a proxy for a query service. While the flag is set, it does not answer queries for the metric `blocked`, and delays those for `costly`.
+/// Starts a proxy for a query service. While the flag is set, it does not answer queries for the metric `blocked` and range queries
+/// for `ranged`, and delays those for `costly`.
 pub(super) async fn blocking_proxy(query: SocketAddr) -> (SocketAddr, Arc<AtomicBool>) {
     let is_blocked = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&is_blocked);
     let forward = async move |uri: axum::http::Uri, body: String| {
-        if body.contains("blocked") && flag.load(Ordering::Relaxed) {
+        let is_range = body.contains("ranged") && uri.path().ends_with("query_range");
+        if (is_range || body.contains("blocked")) && flag.load(Ordering::Relaxed) {
             std::future::pending::<()>().await;
         }
         if body.contains("costly") && flag.load(Ordering::Relaxed) {
@@ -282,6 +284,31 @@ async fn results_count_once_if_the_labels_change_after_a_kill_during_a_catch_up(
     };
     tokio::join!(run(false, false, false), run(true, false, false), run(true, true, false));
     tokio::join!(run(true, false, true), run(true, true, true));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queries_tell_of_missed_times_until_a_slow_catch_up_has_stored_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    let (proxy, is_blocked) = blocking_proxy(of_query.0).await;
+    let rules = "groups: [{name: a, rules: [{record: clock, expr: ranged or vector(time())}]}]";
+    let mut ruler = start(dir, "rule", addresses(), &arguments(dir, "a", rules, proxy, &inbox)).await;
+    let query = start(dir, "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
+    wait_for_results(&query, "clock").await;
+    wait_for_results(&query, "farview_rule_evaluated_timestamp_seconds{rule=''}").await;
+    ruler.kill().await.unwrap();
+    is_blocked.store(true, Ordering::Relaxed);
+    let returned = now() + 6_000;
+    farview_testkit::until("some times are missed", async || now() > returned).await;
+    ruler.restart().unwrap();
+    // The announcement from before the first evaluation has been replaced by then.
+    let later = format!("max_over_time(clock[1h]) > {}", returned / 1_000 + 15);
+    let answer = query.until(&later, &[], "later results", |answer| !answer.vector().is_empty()).await.unwrap();
+    assert!([answer.infos(), answer.warnings()].concat().concat().contains("backlog"), "{answer:?}");
+    is_blocked.store(false, Ordering::Relaxed);
+    assert_one_clock(&query).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -205,6 +205,38 @@ async fn a_slow_group_sends_the_incident_of_an_outage() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_incident_is_sent_although_the_catch_up_is_too_slow_to_come_before_the_present() {
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    // The time of the incident. The query service is away for five seconds from then on, and its first range query does not end.
+    let state = std::sync::Arc::new(parking_lot::Mutex::new((None, false)));
+    let answer = async move |Form(form): Form<HashMap<String, String>>| {
+        let time = |name: &str| form.get(name).map(|text| text.parse::<f64>().unwrap());
+        let mut result = Vec::new();
+        if form["query"] == "failed" {
+            let incident = *state.lock().0.get_or_insert(time("time").unwrap_or(0.0) + 2.0);
+            if (incident..incident + 5.0).contains(&(now() as f64 / 1_000.0)) {
+                return Err(axum::http::StatusCode::SERVICE_UNAVAILABLE);
+            }
+            if time("start").is_some() && !std::mem::replace(&mut state.lock().1, true) {
+                std::future::pending::<()>().await;
+            }
+            let has_incident = (time("start")..=time("end")).contains(&Some(incident));
+            result.extend(has_incident.then(|| json!({"metric": {}, "values": [[incident, "1"]]})));
+        }
+        let kind = if time("time").is_some() { "vector" } else { "matrix" };
+        Ok(Json(json!({"status": "success", "data": {"resultType": kind, "result": result}})))
+    };
+    let listener = tokio::net::TcpListener::bind(addresses().0).await.unwrap();
+    let mut args = rule_arguments(dir.path(), "groups: [{name: a, rules: [{alert: Failed, expr: failed}]}]", &inbox);
+    args.push(format!("--query={}", listener.local_addr().unwrap()));
+    args.push(format!("--data-dir={}", dir.path().display()));
+    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(answer)).await });
+    let _ruler = start(dir.path(), "rule", addresses(), &args).await;
+    arrival(&inbox, "Failed", 0, Received::is_firing).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_alert_keeps_its_start_if_the_ruler_stops_during_its_first_evaluation() {
     let dir = tempfile::tempdir().unwrap();
     let inbox = Inbox::start(None).await.unwrap();

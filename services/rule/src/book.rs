@@ -17,6 +17,8 @@ use xxhash_rust::xxh64::xxh64;
 
 /// Maximum time for which results are kept or computed again for their readers, in ms.
 pub(crate) const MAX_NEEDED_PAST: i64 = 7 * 3_600_000;
+/// The default lookback delta of query services, in ms.
+pub(crate) const LOOKBACK: i64 = 5 * 60_000;
 
 /// The settings that apply to all rule files.
 #[derive(Debug, Clone)]

@@ -246,6 +246,8 @@ pub(crate) struct Client {
     failed: Mutex<HashMap<String, Instant>>,
     /// Whether a query has failed or was slow since a query service last passed a check.
     has_failed: AtomicBool,
+    /// Whether a query service of Farview has given the last answer.
+    is_from_farview: AtomicBool,
     /// The last warning that a rule reads expired series, and its time.
     expiry: Mutex<Option<(Instant, String)>>,
     queries: QueryCounts,
@@ -278,6 +280,7 @@ impl Client {
             next: AtomicUsize::new(0),
             failed: Mutex::default(),
             has_failed: AtomicBool::new(false),
+            is_from_farview: AtomicBool::new(false),
             expiry: Mutex::default(),
             queries,
         }
@@ -305,9 +308,7 @@ impl Client {
                 && input.writer().is_none_or(|writer| self.writers.lock().contains(&writer))
         };
         answer.missing.retain(|input| !input.is_of_replica(&self.ruler) && !is_own(input));
-        if answer.is_from_farview {
-            self.late_backlogs.note_farview();
-        }
+        self.is_from_farview.store(answer.is_from_farview, Ordering::Relaxed);
         self.silent_agents.add(std::mem::take(&mut answer.silent_agents));
         answer.late_backlog.into_iter().for_each(|times| self.late_backlogs.add(times, crate::clock::now()));
         answer.early_results.into_iter().for_each(|times| self.late_backlogs.add_early(times));
@@ -323,7 +324,7 @@ impl Client {
 
     /// Returns whether the query services take the [corrections](Query::corrections) of recorded series.
     pub(crate) fn can_send_corrections(&self) -> bool {
-        self.late_backlogs.has_farview() && (!self.http.is_empty() || self.local.is_some())
+        self.is_from_farview.load(Ordering::Relaxed) && (!self.http.is_empty() || self.local.is_some())
     }
 
     /// Repeats a query if other rulers may have corrections of the recorded series in its answer.

@@ -83,7 +83,7 @@ pub(crate) struct GroupRun {
     overruns: u32,
     /// Whether the last evaluation took so long that missed times have no room before the present. They are then skipped.
     is_hurried: bool,
-    /// The duration of the last evaluation, in ms.
+    /// The duration of the last evaluation in ms, or 0 if it has left rules behind.
     last_duration: i64,
     /// Number of intervals in a row whose rest was too short to fill any gap.
     starved: u32,
@@ -314,8 +314,10 @@ impl GroupRun {
             }
             // The last pass needs some time too.
             let is_last = now() + delay + interval / 10 >= t.saturating_add(interval);
-            let is_patient = !is_last && now() + delay - began <= (interval / 2).min(MAX_PATIENCE);
-            let (count, spent) = self.pass(t, Pass { is_last, is_patient, may_catch_up: !self.is_hurried }).await;
+            let is_patient = !is_last && now() + delay + self.last_duration - began <= (interval / 2).min(MAX_PATIENCE);
+            // An attempt that cannot finish would only delay the present.
+            let may_catch_up = !self.is_hurried && self.last_duration < self.catch_up_limit();
+            let (count, spent) = self.pass(t, Pass { is_last, is_patient, may_catch_up }).await;
             let seconds = *seconds.get_or_insert(spent);
             samples += count;
             if let Some(attempt) = &self.scope.board.groups[self.scope.number] {
@@ -323,8 +325,9 @@ impl GroupRun {
             }
             if is_last || !self.rules.iter().any(|rule| rule.is_due(t)) {
                 self.scope.metrics.iterated(began, seconds, samples);
-                self.last_duration = (seconds * 1_000.0) as i64;
-                let has_overrun = seconds * 1_000.0 > interval as f64 && !self.rules.iter().any(|rule| rule.is_due(t));
+                let is_evaluated = !self.rules.iter().any(|rule| rule.is_due(t));
+                self.last_duration = if is_evaluated { (seconds * 1_000.0) as i64 } else { 0 };
+                let has_overrun = self.last_duration > interval;
                 self.is_hurried = has_overrun && seconds * 2_000.0 > MIN_CATCH_UP as f64;
                 self.overruns = if has_overrun { self.overruns.saturating_add(1) } else { 0 };
                 break;
@@ -369,7 +372,7 @@ impl GroupRun {
             };
             rules.iter_mut().for_each(|rule| rule.forget(&returned));
             let clock = Instant::now();
-            let limit = duration((scope.group().schedule.interval / 2).max(MIN_CATCH_UP));
+            let limit = duration(self.catch_up_limit());
             let is_answered = timeout(limit, Box::pin(self.catch_up(t, clock + limit / 2))).await.unwrap_or(true);
             began += clock.elapsed();
             if !is_answered && !pass.is_last {
@@ -380,6 +383,11 @@ impl GroupRun {
         let seconds = began.elapsed().as_secs_f64();
         self.confirm_all().await;
         (samples, seconds)
+    }
+
+    /// Returns the time by which missed times may delay the present, in ms.
+    fn catch_up_limit(&self) -> i64 {
+        (self.scope.group().schedule.interval / 2).max(MIN_CATCH_UP)
     }
 
     /// Evaluates the times before `t` in order, because a remote write endpoint may refuse a sample after a newer one. Other groups are waited for
@@ -426,7 +434,8 @@ impl GroupRun {
     /// Returns the last time of a fill with at most this number of times, if the data of some gap have returned.
     fn end_of_fill(&self, steps: i64) -> Option<i64> {
         let Self { scope, rules, .. } = self;
-        let first = rules.iter().filter_map(|rule| rule.ready_gap(scope)).map(|gap| gap.first).min()?;
+        let ready = rules.iter().filter_map(|rule| rule.ready_gap(scope));
+        let first = ready.min_by_key(|gap| (gap.is_skipped, gap.first))?.first;
         let interval = scope.group().schedule.interval;
         // A later rule must not get ahead of a reader from which its results cannot be hidden.
         let with_followers =

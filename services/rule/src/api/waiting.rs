@@ -95,7 +95,9 @@ pub(super) fn results(board: &Board, external: &Labels, shared: &Shared) -> Vec<
         for gap in
             status.visible.gaps.iter().filter(|gap| !gap.is_skipped && (!is_complete || gap.retry.1 <= MAX_RETRY_DELAY))
         {
-            gap.unseen().patterns().iter().for_each(|pattern| add(pattern.labels.clone(), gap.first));
+            // An alerting rule does not store the times that it has only missed.
+            let waiting = if entry.rule.alerting.is_some() { &gap.unseen() } else { &gap.affected };
+            waiting.patterns().iter().for_each(|pattern| add(pattern.labels.clone(), gap.first));
         }
     }
     for entry in rules_without_past(board, shared) {

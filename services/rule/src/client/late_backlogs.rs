@@ -118,11 +118,6 @@ impl LateBacklogs {
         early.iter().filter(|one| one.overlaps(times)).map(|one| one.maxt.min(times.maxt)).max()
     }
 
-    /// Records that a query service of Farview has answered.
-    pub(super) fn note_farview(&self) {
-        self.state.lock().has_farview = true;
-    }
-
     /// Returns whether some ruler may record a metric.
     pub(crate) fn is_recorded(&self, metric: &str) -> bool {
         let recorded = &self.state.lock().recorded;
@@ -149,6 +144,7 @@ impl LateBacklogs {
             let answer = client.probe_backlogs(TimeRange::new(asked - lookback, asked)).await;
             if let Ok(answer) = &answer {
                 let mut state = self.state.lock();
+                state.has_farview |= answer.is_from_farview;
                 state.has_senders = answer.notes.iter().any(|note| notice::quotes_steady_senders(note));
                 let recorded = answer.notes.iter().flat_map(|note| notice::parse_recorded_metrics(note));
                 state.recorded = recorded.map(str::to_owned).collect();

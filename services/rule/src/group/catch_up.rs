@@ -186,9 +186,10 @@ impl RuleRun {
         inputs::affected(self.entry(scope), &inputs::missing_inputs(scope, self.number, t, false))
     }
 
-    /// Returns the first of [`Self::wanted_gaps`] that does not wait for other rules.
+    /// Returns the first of [`Self::wanted_gaps`] that does not wait for other rules. The times that a slow group has skipped come last.
     pub(super) fn ready_gap(&self, scope: &Scope) -> Option<&Gap> {
-        self.wanted_gaps(scope).find(|gap| {
+        let of_kind = |is_skipped: bool| self.wanted_gaps(scope).filter(move |gap| gap.is_skipped == is_skipped);
+        of_kind(false).chain(of_kind(true)).find(|gap| {
             !self.affected_by_inputs(scope, gap.first).covers(&gap.affected)
                 && (gap.unseen().is_empty() || !inputs::reads_new_rule(scope, self.number))
         })
@@ -273,7 +274,7 @@ impl RuleRun {
         let with_affected = |time| (time, self.affected_by_inputs(scope, time));
         let delivered = self.last_delivered(scope).filter(|_| self.affected_by_query.covers(&gap.affected));
         let last = delivered.map_or(last, |delivered| delivered.min(last));
-        let own = schedule.times(gap.first, gap.last.min(last)).map(with_affected);
+        let own = schedule.times(gap.first, gap.last.min(last)).take(MAX_STEPS as usize).map(with_affected);
         let mut steps: Vec<(i64, AffectedResults)> =
             own.take_while(|(_, affected)| !affected.covers(&gap.affected)).collect();
         let (Some(&(first, _)), Some(&(until, _))) = (steps.first(), steps.last()) else {

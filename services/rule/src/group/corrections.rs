@@ -102,13 +102,19 @@ async fn correct_rules(scope: &Scope, numbers: Vec<usize>, last: i64) -> Option<
         let entry = &scope.board.book.rules[number];
         let Some(status) = &scope.board.rules[number] else { continue };
         let turn = Arc::clone(&status.lock().corrections.turn);
-        let _turn = turn.lock().await;
+        let turn = turn.lock_owned().await;
         // This copy of the rule stores nothing.
         let mut run = RuleRun::new(Arc::clone(&entry.rule));
         run.number = number;
         run.status = Arc::clone(status);
         let times = unchecked_times(scope, number, last);
-        missing_inputs.extend(run.correct(&scope.of_group(entry.group), &times).await?);
+        let scope = scope.of_group(entry.group);
+        // The caller waits only for a part of its interval, which a slow query would never fit into.
+        let task = tokio::spawn(async move {
+            let _turn = turn;
+            run.correct(&scope, &times).await
+        });
+        missing_inputs.extend(task.await.ok().flatten()?);
     }
     Some(missing_inputs)
 }

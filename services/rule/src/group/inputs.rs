@@ -2,7 +2,7 @@
 
 use super::refused;
 use super::scope::Scope;
-use crate::book::RuleEntry;
+use crate::book::{LOOKBACK, RuleEntry};
 use crate::client::missing_input::{BUCKET, MissingInput, RESULTS};
 use crate::client::{Answer, Failure, Query};
 use crate::results::output::Refusal;
@@ -15,8 +15,6 @@ use parking_lot::{Mutex, MutexGuard};
 
 /// Time by which the results of another group may be older than its previous evaluation time, in ms.
 const MAX_LAG: i64 = 15_000;
-/// The default lookback delta of query services, in ms.
-pub(super) const LOOKBACK: i64 = 5 * 60_000;
 
 /// The results of other rules for one query.
 #[derive(Default)]
@@ -122,6 +120,8 @@ struct Input<'a> {
     entry: &'a RuleEntry,
     status: MutexGuard<'a, RuleStatus>,
     is_in_group: bool,
+    /// In ms.
+    interval: i64,
     /// The evaluation time up to which its results are needed, and the last one that the reader may get. In ms.
     needed: i64,
     newest: i64,
@@ -154,7 +154,7 @@ fn inputs(scope: &Scope, reader: usize, t: i64, is_present: bool) -> impl Iterat
             let previous = own.schedule.previous(t);
             (status.cursor.filter(|_| takes_older).map_or(previous, |cursor| cursor.min(previous)), previous)
         };
-        Some(Input { entry: producer, status, is_in_group, needed, newest })
+        Some(Input { entry: producer, status, is_in_group, interval: group.schedule.interval, needed, newest })
     })
 }
 
@@ -283,7 +283,11 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
             continue;
         }
         let gaps = input.status.visible.gaps.iter();
-        let gaps = gaps.filter(|gap| gap.last >= input.needed.saturating_sub(reach) && gap.first <= input.newest);
+        // Instead of a time that a slow group has skipped, the query finds the result before it.
+        let evaluated =
+            input.status.visible.gaps.last_evaluated(input.needed.min(input.status.visible.until), input.interval);
+        let oldest = input.needed.saturating_sub(reach).min(evaluated);
+        let gaps = gaps.filter(|gap| gap.last >= oldest && gap.first <= input.newest);
         let gaps = gaps.filter(|gap| !gap.is_skipped || input.is_in_group && !is_present);
         if let Some(first) = seen_from.filter(|_| takes_provisional) {
             samples.extend(gaps.clone().flat_map(|gap| kept.provisional(first, gap)).cloned());

@@ -19,7 +19,7 @@ use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
 use farview_rules::{ALERT_STATE, ALERTS, AffectedResults, Notification, Strategy};
 use std::collections::HashSet;
 
-/// The source of such a gap.
+/// The source of such a gap, and of one for [unsent times](RuleRun::add_unsent_times).
 const SOURCE: &str = "late backlog";
 /// Time after its first evaluation for which a rule waits until its stored alerts can be read, in ms.
 const MAX_WAIT_FOR_ALERTS: i64 = 60_000;
@@ -74,6 +74,14 @@ impl RuleRun {
             let first = (times.mint + group.query_offset).max(cursor - MAX_BACKLOG_AGE);
             self.replay_since(scope, first, AffectedResults::total(SOURCE));
             self.has_late_backlog = true;
+        }
+    }
+
+    /// Treats missed times like those of a late backlog, if the catch-up has not reached them before the present. Their incidents are then
+    /// sent unless another process has done so.
+    pub(super) fn add_unsent_times(&mut self, scope: &Scope, first: i64, last: i64) {
+        if self.state.rule().alerting.is_some() {
+            self.add_gap(scope, Gap::new(first, last, AffectedResults::total(SOURCE)));
         }
     }
 

@@ -1,10 +1,9 @@
 //! Makes gaps of the recorded results that have not reached their destination, so that they are evaluated again.
 
-use super::inputs::LOOKBACK;
 use super::refused::KEPT_FOR;
 use super::rule::RuleRun;
 use super::scope::Scope;
-use crate::book::MAX_NEEDED_PAST;
+use crate::book::{LOOKBACK, MAX_NEEDED_PAST};
 use crate::client::missing_input::MISSED;
 use crate::clock::{doubled, now};
 use crate::status::gaps::Gap;

@@ -38,6 +38,11 @@ impl GroupRun {
         let mut has_filled = false;
         self.starved = 0;
         self.mark_catch_up();
+        for rule in &mut self.rules {
+            if let Some(gap) = rule.ready_gap(&self.scope).filter(|gap| !gap.is_skipped).cloned() {
+                rule.gaps.join_over_skipped(&gap, self.scope.group().schedule.interval);
+            }
+        }
         let fill = async {
             while let Some(last) = self.end_of_fill(steps).filter(|_| self.has_gap_of_outage()) {
                 self.fill_until(last).await;

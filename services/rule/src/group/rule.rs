@@ -1,13 +1,13 @@
 //! One rule of a running group, and its evaluation for the current time.
 
 use super::evaluation::evaluate;
-use super::inputs::{self, Inputs, LOOKBACK};
+use super::inputs::{self, Inputs};
 use super::other_rulers;
 use super::refused;
 use super::scope::Scope;
 use super::sent::SentAlerts;
 use super::visibility::Visibility;
-use crate::book::RuleEntry;
+use crate::book::{LOOKBACK, RuleEntry};
 use crate::client::missing_input::{MISSED, MissingInput, QUERY_SERVICE};
 use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
@@ -473,6 +473,7 @@ impl RuleRun {
         let entry = self.entry(scope);
         let schedule = scope.group().schedule;
         self.skip(scope, schedule.previous(t), false);
+        missed.into_iter().for_each(|first| self.add_unsent_times(scope, first, schedule.previous(t)));
         let gap = Gap::new(t, t, with_labels);
         self.note_silences(&gap);
         self.add_gap(scope, gap);

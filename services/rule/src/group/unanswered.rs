@@ -13,9 +13,8 @@
 //! The invariant: beside a silent agent, an alert ends only if each series that it has read has a newer sample, or was ended by a running
 //! agent for another reason than a failed scrape.
 
-use super::inputs::LOOKBACK;
 use super::scope::Scope;
-use crate::book::{RuleEntry, reachable, selector_text};
+use crate::book::{LOOKBACK, RuleEntry, reachable, selector_text};
 use crate::client::{Query, seconds};
 use farview_model::rules::AlertState;
 use farview_model::{Labels, Matcher, TimeRange};

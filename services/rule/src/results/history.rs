@@ -615,7 +615,7 @@ impl History {
         // Only the notices are needed.
         let text = selector_text(&[metrics, Matcher::equal("farview_probe", "none")]);
         let needed = book.rules[group.rules.clone()].iter().map(|entry| entry.needed_past).max().unwrap_or(0);
-        let lookback = needed.min(crate::book::MAX_NEEDED_PAST) + 5 * 60_000;
+        let lookback = needed.min(crate::book::MAX_NEEDED_PAST) + crate::book::LOOKBACK;
         let answer = self.client.query(Query { lookback, ..Query::instant("restore", &text, time) }).await?;
         Ok(answer.notes.iter().any(|note| farview_storeapi::notice::quotes_refused(note)))
     }

@@ -59,6 +59,26 @@ impl Gaps {
         (first <= last).then_some(first)
     }
 
+    /// Returns the last time up to `t` that a slow group has not skipped.
+    pub(crate) fn last_evaluated(&self, t: i64, interval: i64) -> i64 {
+        let skipped = self.0.iter().rev().filter(|gap| gap.is_skipped);
+        skipped.fold(t, |t, gap| if (gap.first..=gap.last).contains(&t) { gap.first - interval } else { t })
+    }
+
+    /// Joins a gap with the later ones that only skipped times separate from it, so that one query can fill them.
+    pub(crate) fn join_over_skipped(&mut self, first: &Gap, interval: i64) {
+        let mut last = first.last;
+        for [skipped, next] in self.0.array_windows() {
+            let follows = skipped.first == last + interval && next.first == skipped.last + interval;
+            if follows && skipped.is_skipped && first.affected.covers(&next.affected) {
+                last = next.last;
+            }
+        }
+        if last > first.last {
+            self.cover(Gap::new(first.first, last, first.affected.clone()), interval);
+        }
+    }
+
     /// Adds a gap for times that have none. It is joined with an adjacent one that lacks the same results.
     pub(crate) fn add(&mut self, gap: Gap, interval: i64) {
         if gap.first > gap.last || gap.affected.is_empty() {
@@ -183,6 +203,18 @@ mod tests {
             gaps.add(Gap { is_skipped: n > 0, ..Gap::new(n * 20, n * 20, AffectedResults::total(MISSED)) }, 10);
         }
         assert_eq!(Vec::from_iter(gaps.iter().filter(|gap| !gap.is_skipped).map(|gap| gap.last)), [0]);
+    }
+
+    #[test]
+    fn the_times_of_an_outage_in_a_slow_group_are_found_and_joined() {
+        let mut gaps = Gaps::default();
+        for n in 1..=6 {
+            let source = if n % 2 == 0 { MISSED } else { "west" };
+            gaps.add(Gap { is_skipped: n % 2 == 0, ..Gap::new(n * 10, n * 10, AffectedResults::total(source)) }, 10);
+        }
+        assert_eq!([50, 60, 70].map(|t| gaps.last_evaluated(t, 10)), [50, 50, 70]);
+        gaps.join_over_skipped(&gaps.0[0].clone(), 10);
+        assert_eq!(times(&gaps), [(10, 50, 0), (60, 60, 0)]);
     }
 
     #[test]
