@@ -127,7 +127,11 @@ impl GroupRun {
                     "another member has evaluated the group, continuing its state"
                 );
                 self.rules.iter_mut().for_each(RuleRun::reset);
-                (self.overruns, self.is_hurried, restored) = (0, false, Some(now()));
+                // The last evaluation was long only because this process was frozen.
+                self.overruns = 0;
+                self.is_hurried = false;
+                self.last_duration = 0;
+                restored = Some(now());
                 Box::pin(self.begin()).await;
             }
             let t = schedule.latest(now());

@@ -337,6 +337,7 @@ impl RuleRun {
                 self.state.refresh(&state);
                 let mut alerts = state.notifications(&cx);
                 alerts.retain(|alert| !stored.has(scope, alert));
+                alerts.retain(|alert| !unsettled.affects(&alert.labels) || !self.sent.lacks_start(alert));
                 self.send_late(scope, alerts, time, &gap, &affected);
                 unsettled = unsettled.union(&gap.affected.intersection(&affected));
                 affected = affected.union(&unsettled);

@@ -80,7 +80,9 @@ impl RuleRun {
     /// Treats missed times like those of a late backlog, if the catch-up has not reached them before the present. Their incidents are then
     /// sent unless another process has done so.
     pub(super) fn add_unsent_times(&mut self, scope: &Scope, first: i64, last: i64) {
-        if self.state.rule().alerting.is_some() {
+        // Without its past, the state before these times would replace the alerts that are restored or rebuilt later.
+        let has_past = self.new_since.is_none() && self.rebuild.is_none();
+        if self.state.rule().alerting.is_some() && has_past {
             self.add_gap(scope, Gap::new(first, last, AffectedResults::total(SOURCE)));
         }
     }

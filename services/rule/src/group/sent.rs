@@ -29,6 +29,11 @@ impl SentAlerts {
         self.0.get(&alert.labels).is_some_and(|changed| *changed >= changed_at(alert))
     }
 
+    /// Returns whether this is the end of an alert whose start was not sent. Sending it would [cover](Self::covers) that start.
+    pub(super) fn lacks_start(&self, alert: &Notification) -> bool {
+        alert.resolved && self.0.get(&alert.labels).is_none_or(|changed| *changed < alert.starts_at)
+    }
+
     /// Forgets the changes before a time in ms.
     pub(super) fn forget_before(&mut self, time: i64) {
         self.0.retain(|_, changed| *changed >= time);
@@ -50,7 +55,9 @@ mod tests {
         };
         let changes = [change(10, 50, false), change(10, 20, true), change(30, 70, false)];
         let mut sent = SentAlerts::default();
+        assert_eq!(changes.each_ref().map(|one| sent.lacks_start(one)), [false, true, false]);
         sent.add(&changes[..1]);
+        assert!(!sent.lacks_start(&changes[1]));
         assert_eq!(changes.each_ref().map(|one| sent.covers(one)), [true, false, false]);
         sent.add(&changes[1..2]);
         assert_eq!(changes.each_ref().map(|one| sent.covers(one)), [true, true, false]);
