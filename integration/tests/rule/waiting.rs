@@ -9,7 +9,18 @@ use farview_testkit::prometheus::{Prometheus, Version};
 use farview_testkit::until;
 use serde_json::json;
 use std::collections::HashMap;
+use std::path::Path;
 use std::time::Duration;
+
+/// Starts a ruler whose query service has these routes.
+async fn ruler_with_query_service(dir: &Path, rules: &str, inbox: &Inbox, routes: axum::Router) -> Farview {
+    let listener = tokio::net::TcpListener::bind(addresses().0).await.unwrap();
+    let mut args = rule_arguments(dir, rules, inbox);
+    args.push(format!("--query={}", listener.local_addr().unwrap()));
+    args.push(format!("--data-dir={}", dir.display()));
+    tokio::spawn(async move { axum::serve(listener, routes).await });
+    start(dir, "rule", addresses(), &args).await
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn alerts_read_results_that_are_stored_under_other_labels() {
@@ -151,15 +162,8 @@ async fn a_slow_group_skips_times_and_reaches_the_present() {
         let kind = if form.contains_key("time") { "vector" } else { "matrix" };
         Json(json!({"status": "success", "data": {"resultType": kind, "result": result}}))
     };
-    let listener = tokio::net::TcpListener::bind(addresses().0).await.unwrap();
     let rules = "groups: [{name: a, rules: [{alert: Cheap, expr: cheap}, {record: copy, expr: costly}]}]";
-    let mut args = rule_arguments(dir.path(), rules, &inbox);
-    args.extend([
-        format!("--query={}", listener.local_addr().unwrap()),
-        format!("--data-dir={}", dir.path().display()),
-    ]);
-    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(answer)).await });
-    let ruler = start(dir.path(), "rule", addresses(), &args).await;
+    let ruler = ruler_with_query_service(dir.path(), rules, &inbox, axum::Router::new().fallback(answer)).await;
     let missed = async || ruler.metric("prometheus_rule_group_iterations_missed_total", "").await.unwrap_or(0.0);
     until("times are skipped", async || missed().await > 0.0).await;
     for _ in 0..3 {
@@ -194,12 +198,13 @@ async fn a_slow_group_sends_the_incident_of_an_outage() {
             json!({"status": "success", "warnings": warnings, "data": {"resultType": kind, "result": Vec::from_iter(result)}}),
         )
     };
-    let listener = tokio::net::TcpListener::bind(addresses().0).await.unwrap();
-    let mut args = rule_arguments(dir.path(), "groups: [{name: a, rules: [{alert: Failed, expr: failed}]}]", &inbox);
-    args.push(format!("--query={}", listener.local_addr().unwrap()));
-    args.push(format!("--data-dir={}", dir.path().display()));
-    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(answer)).await });
-    let ruler = start(dir.path(), "rule", addresses(), &args).await;
+    let ruler = ruler_with_query_service(
+        dir.path(),
+        "groups: [{name: a, rules: [{alert: Failed, expr: failed}]}]",
+        &inbox,
+        axum::Router::new().fallback(answer),
+    )
+    .await;
     arrival(&inbox, "Failed", 0, Received::is_firing).await;
     assert!(ruler.metric("prometheus_rule_group_iterations_missed_total", "").await.unwrap() > 0.0);
 }
@@ -227,12 +232,13 @@ async fn an_incident_is_sent_although_the_catch_up_is_too_slow_to_come_before_th
         let kind = if time("time").is_some() { "vector" } else { "matrix" };
         Ok(Json(json!({"status": "success", "data": {"resultType": kind, "result": result}})))
     };
-    let listener = tokio::net::TcpListener::bind(addresses().0).await.unwrap();
-    let mut args = rule_arguments(dir.path(), "groups: [{name: a, rules: [{alert: Failed, expr: failed}]}]", &inbox);
-    args.push(format!("--query={}", listener.local_addr().unwrap()));
-    args.push(format!("--data-dir={}", dir.path().display()));
-    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(answer)).await });
-    let _ruler = start(dir.path(), "rule", addresses(), &args).await;
+    let _ruler = ruler_with_query_service(
+        dir.path(),
+        "groups: [{name: a, rules: [{alert: Failed, expr: failed}]}]",
+        &inbox,
+        axum::Router::new().fallback(answer),
+    )
+    .await;
     arrival(&inbox, "Failed", 0, Received::is_firing).await;
 }
 
@@ -250,13 +256,8 @@ async fn an_alert_keeps_its_start_if_the_ruler_stops_during_its_first_evaluation
         let kind = if time.is_some() { "vector" } else { "matrix" };
         Json(json!({"status": "success", "data": {"resultType": kind, "result": Vec::from_iter(sample)}}))
     };
-    let listener = tokio::net::TcpListener::bind(addresses().0).await.unwrap();
     let rules = "groups: [{name: a, rules: [{alert: Firing, expr: firing}, {record: copy, expr: endless}]}]";
-    let mut args = rule_arguments(dir.path(), rules, &inbox);
-    args.push(format!("--query={}", listener.local_addr().unwrap()));
-    args.push(format!("--data-dir={}", dir.path().display()));
-    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(answer)).await });
-    let mut ruler = start(dir.path(), "rule", addresses(), &args).await;
+    let mut ruler = ruler_with_query_service(dir.path(), rules, &inbox, axum::Router::new().fallback(answer)).await;
     let first = arrival(&inbox, "Firing", 0, Received::is_firing).await;
     ruler.signal("TERM").await.unwrap();
     ruler.ended().await.unwrap();
@@ -282,12 +283,13 @@ async fn a_query_is_repeated_if_its_answer_may_have_a_part_of_a_write_request() 
             json!({"status": "success", "infos": infos, "data": {"resultType": kind, "result": Vec::from_iter(sample)}}),
         )
     };
-    let listener = tokio::net::TcpListener::bind(addresses().0).await.unwrap();
-    let mut args = rule_arguments(dir.path(), "groups: [{name: a, rules: [{alert: Slow, expr: latency}]}]", &inbox);
-    args.push(format!("--query={}", listener.local_addr().unwrap()));
-    args.push(format!("--data-dir={}", dir.path().display()));
-    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(answer)).await });
-    let _ruler = start(dir.path(), "rule", addresses(), &args).await;
+    let _ruler = ruler_with_query_service(
+        dir.path(),
+        "groups: [{name: a, rules: [{alert: Slow, expr: latency}]}]",
+        &inbox,
+        axum::Router::new().fallback(answer),
+    )
+    .await;
     arrival(&inbox, "Slow", 0, |alert| alert.labels["first"] == "false").await;
 }
 
@@ -300,12 +302,13 @@ async fn the_doctor_reports_a_rule_that_reads_expired_series() {
         let warnings = Vec::from_iter((form["query"] == "old").then_some(warning));
         Json(json!({"status": "success", "data": {"resultType": "vector", "result": []}, "warnings": warnings}))
     };
-    let listener = tokio::net::TcpListener::bind(addresses().0).await.unwrap();
-    let mut args = rule_arguments(dir.path(), "groups: [{name: a, rules: [{record: copy, expr: old}]}]", &inbox);
-    args.push(format!("--query={}", listener.local_addr().unwrap()));
-    args.push(format!("--data-dir={}", dir.path().display()));
-    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(answer)).await });
-    let ruler = start(dir.path(), "rule", addresses(), &args).await;
+    let ruler = ruler_with_query_service(
+        dir.path(),
+        "groups: [{name: a, rules: [{record: copy, expr: old}]}]",
+        &inbox,
+        axum::Router::new().fallback(answer),
+    )
+    .await;
     let query = start(dir.path(), "query", addresses(), &[format!("--endpoint={}", ruler.grpc)]).await;
     let findings = async || query.get("/api/v1/doctor", &[("max_age", "0s")]).await.unwrap().json.to_string();
     until("the doctor names the metric", async || findings().await.contains("series of old have expired")).await;

@@ -324,14 +324,19 @@ impl Client {
 
     /// Returns whether the query services take the [corrections](Query::corrections) of recorded series.
     pub(crate) fn can_send_corrections(&self) -> bool {
-        self.is_from_farview.load(Ordering::Relaxed) && (!self.http.is_empty() || self.local.is_some())
+        self.is_from_farview.load(Ordering::Relaxed) && self.has_http_api()
+    }
+
+    /// Returns whether a query service can be asked in another way than by gRPC.
+    fn has_http_api(&self) -> bool {
+        !self.http.is_empty() || self.local.is_some()
     }
 
     /// Repeats a query if other rulers may have corrections of the recorded series in its answer.
     async fn with_corrections_of_others(&self, mut answer: Answer, query: Query<'_>) -> Result<Answer, Failure> {
         let mut wrong = answer.late_backlog.iter().chain(&answer.early_results);
         let is_recent = wrong.any(|times| crate::clock::now() - times.maxt < MAX_CORRECTED_AGE);
-        if !is_recent || query.is_uncorrected || self.http.is_empty() && self.local.is_none() {
+        if !is_recent || query.is_uncorrected || !self.has_http_api() {
             return Ok(answer);
         }
         let query = Query { corrected_for: Some(self.rules_id.load(Ordering::Relaxed)), ..query };
