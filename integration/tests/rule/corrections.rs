@@ -1,6 +1,6 @@
 //! Tests how rulers correct results that they have stored without late samples, and how replicas treat each other's late alerts.
 
-use super::bucket::{push, push_zeros, scrapes};
+use super::bucket::{push, push_zeros, scrapes, silent_cluster};
 use super::silent_agents::series;
 use super::{addresses, arrival, now, rule_arguments, shown_rule, start};
 use axum::Form;
@@ -431,13 +431,54 @@ async fn an_alert_does_not_end_on_early_results_if_the_query_service_takes_no_co
     push(&url, &[series("a", "up", "a", ones(end + 5_000, end + 9 * 60_000)), series("a", "failed", "a", incident)])
         .await;
     arrival(&inbox, "Short", 0, Received::is_firing).await;
-    for (ruler, name) in [(&own, "Own"), (&other, "Other")] {
-        let names_cause =
-            async || shown_rule(ruler, name).await["lastError"].to_string().contains("takes no corrections");
-        farview_testkit::until("the rule names the cause", names_cause).await;
+    // The first ruler has the corrections itself.
+    farview_testkit::until("the rule has all data", async || {
+        shown_rule(&own, "Own").await["lastError"].as_str().is_none_or(str::is_empty)
+    })
+    .await;
+    let names_cause =
+        async || shown_rule(&other, "Other").await["lastError"].to_string().contains("takes no corrections");
+    farview_testkit::until("the rule names the cause", names_cause).await;
+    for name in ["Own", "Other"] {
         arrival(&inbox, name, now() + 10_000, Received::is_firing).await;
         assert!(inbox.named(name).iter().all(Received::is_firing), "{:#?}", inbox.named(name));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_on_recorded_series_gets_a_late_backlog_although_the_query_service_takes_no_corrections() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let (receiver, url, end) = cut_off_node(dir).await;
+    let of_query = addresses();
+    let rules = group(
+        "{record: 'instance:failed', expr: 'max by (cluster, instance) (failed or 0 * up)'},
+         {record: failures, expr: 'sum by (cluster) (instance:failed)'},
+         {alert: Failed, expr: 'min_over_time(failures[2s]) > 0 and on () count(failures) == 1 and on () count(up) > 0'}",
+    );
+    let ruler = ruler(dir, ("a", "replica"), &rules, plain_proxy(of_query.0).await, &inbox).await;
+    let query = query_service(dir, of_query, &[&receiver, &ruler]).await;
+    deliver_late(&query, &url, end).await;
+    let alert = arrival(&inbox, "Failed", 0, Received::is_firing).await;
+    assert!((5_000..10_000).contains(&(alert.starts_at - 180_000 - end)), "{alert:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_begins_on_provisional_results_although_the_query_service_takes_no_attached_series() {
+    const RULES: &str =
+        "groups: [{name: a, rules: [{record: flags, expr: count(flag)}, {alert: Flag, expr: flags > 0}]}]";
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let (receiver, url) = silent_cluster(dir).await;
+    push_zeros(&url, &[("flag", "east")], vec![now()]).await;
+    let of_query = addresses();
+    let ruler = ruler(dir, ("a", "replica"), RULES, plain_proxy(of_query.0).await, &inbox).await;
+    let query = query_service(dir, of_query, &[&receiver, &ruler]).await;
+    let alert = arrival(&inbox, "Flag", 0, Received::is_firing).await;
+    assert!(alert.annotations["missing_data"].is_string(), "{alert:?}");
+    assert_eq!(query.query("flags", &[]).await.unwrap().vector(), []);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,10 +1,12 @@
 //! Tests that alerts and series go on after reloads and restarts.
 
+use super::bucket::push;
 use super::{addresses, arrival, assert_each_second, assert_uninterrupted, now, rule_arguments, shown_rule, start};
 use farview_integration::Farview;
 use farview_integration::alerts::{Inbox, Received};
 use farview_integration::blocks::folder_bucket;
 use farview_integration::process::{Answer, http};
+use farview_model::{Labels, Series};
 use farview_testkit::prometheus::{Prometheus, Version};
 use farview_testkit::until;
 use serde_json::json;
@@ -124,4 +126,45 @@ async fn a_ruler_without_storage_continues_from_its_remote_write_endpoint() {
     assert_eq!(pending_since(&ruler).await, since);
     assert_each_second(&prometheus.url(), "clock", began).await;
     assert_uninterrupted(&inbox.named("Firing"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_incidents_of_a_long_downtime_are_sent_unless_the_ruler_has_run_without_their_group() {
+    const RULES: &str = "groups: [{name: a, interval: 10s, rules: [{alert: Failed, expr: 'failed > 0', for: 30s}]}]";
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let (all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    let began = now() / 10_000 * 10_000;
+    let ago = |minutes: i64| began - minutes * 60_000;
+    let series = |labels: &[(&str, &str)], samples: &[(i64, f64)]| {
+        let (timestamps, values) = samples.iter().copied().unzip();
+        Series { labels: Labels::from_pairs(labels.iter().copied()), timestamps, values, ..Series::default() }
+    };
+    let progress = |group, time: i64| {
+        let labels = [("__name__", "farview_rule_evaluated_timestamp_seconds"), ("rule_group", group)];
+        series(&labels, &[(time, (time / 1_000) as f64)])
+    };
+    let incident =
+        |id, minutes| series(&[("__name__", "failed"), ("id", id)], &[(ago(minutes), 1.0), (ago(minutes - 2), 0.0)]);
+    let past = [
+        progress("a", ago(170)),
+        incident("unloaded", 160),
+        progress("other", ago(140)),
+        incident("old", 120),
+        incident("recent", 30),
+    ];
+    push(&url, &past).await;
+    all.until("failed", &[("time", &(ago(29) / 1_000).to_string())], "the past", |answer| !answer.vector().is_empty())
+        .await
+        .unwrap();
+    let mut args = rule_arguments(dir, RULES, &inbox);
+    args.extend([format!("--query={}", all.url()), format!("--data-dir={}/ruler", dir.display())]);
+    args.push(format!("--remote-write.config={}", json!({"remote_write": [{"url": format!("{url}/api/v1/receive")}]})));
+    let _ruler = start(dir, "rule", addresses(), &args).await;
+    for (id, minutes) in [("recent", 30), ("old", 120)] {
+        let alert = arrival(&inbox, "Failed", 0, |alert| alert.is_firing() && alert.labels["id"] == id).await;
+        assert!((30_000..40_000).contains(&(alert.starts_at - ago(minutes))), "{alert:?}");
+    }
+    assert!(inbox.named("Failed").iter().all(|alert| alert.labels["id"] != "unloaded"), "{:#?}", inbox.named("Failed"));
 }

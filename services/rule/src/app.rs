@@ -143,7 +143,7 @@ fn external_url(config: &Config, process: &Process) -> anyhow::Result<String> {
 }
 
 fn engine_options(config: &Config) -> anyhow::Result<EngineOptions> {
-    // The engine only gets the small results of aggregations.
+    // The engine only gets recorded series and the results of parts of rules.
     let mut options = EngineOptions { workers: 1, ..EngineOptions::default() };
     options.parse.x_functions = config.rules.x_functions;
     for feature in &config.rules.features {
@@ -234,7 +234,9 @@ impl farview_bootstrap::App for App {
         let lookup: Arc<dyn Lookup> = Arc::new(HickoryLookup::new(dns).context("DNS")?);
         let dns = |prefix| process.registry.register(|registry| DnsMetrics::register(registry, &[prefix]));
         let flags = (&config.query, &config.grpc_client.beside(&config.service.grpc));
-        let mut client = connect(flags, &lookup, &metrics, dns, (&process.tasks, process.shared_routes()))?;
+        let parse = options.parse;
+        let engine = Engine::new(options).context("start the engine")?;
+        let mut client = connect(flags, &lookup, engine, &metrics, dns, (&process.tasks, process.shared_routes()))?;
         client.ruler = external.clone();
         let client = Arc::new(client);
         let dns = dns("thanos_rule_alertmanagers");
@@ -281,6 +283,7 @@ impl farview_bootstrap::App for App {
             external: stored.map_or(external.clone(), |labels| labels.without(|name| progress.get(name).is_some())),
             is_reached: Default::default(),
             added: Default::default(),
+            removed: Default::default(),
             saved_added: Default::default(),
             tenant_label: Default::default(),
             ignored: rules.ignored_labels.clone(),
@@ -292,7 +295,7 @@ impl farview_bootstrap::App for App {
             interval: rules.interval.as_millis(),
             query_offset: rules.query_offset.as_millis(),
             sharing: rules.sharing,
-            parse: options.parse,
+            parse,
             strategy: rules.strategy,
             label_names: external.iter().map(|(name, _)| name.to_owned()).collect(),
             common_labels,
@@ -301,7 +304,6 @@ impl farview_bootstrap::App for App {
         let external_url = external_url(&config, &process)?;
         let shared = Arc::new(Shared {
             client: Arc::clone(&client),
-            engine: Arc::new(Engine::new(options).context("start the engine")?),
             history,
             checkpoint: Checkpoint::open(&results.data_dir),
             output: Output::start(destinations, buffer, &metrics, &process),

@@ -22,6 +22,7 @@ use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup, Lookup};
 use farview_model::time::rfc3339_seconds;
 use farview_model::{Labels, TimeRange};
 use farview_objstore::{BucketConfig, BucketFlag, BucketMetrics, Purpose};
+use farview_promql::engine::{Engine, EngineOptions};
 use farview_promql::parse::Options;
 use farview_rules::{Strategy, find_files, read_file_leniently};
 use farview_telemetry::logs::LogFlags;
@@ -178,6 +179,7 @@ impl Backfill {
         connect(
             (&self.query, &self.grpc_client),
             &lookup,
+            Engine::new(EngineOptions { workers: 1, ..EngineOptions::default() }).context("start the engine")?,
             &Metrics::register(&mut Registry::default()),
             dns,
             (tasks, None),

@@ -2,6 +2,7 @@
 
 mod earlier;
 
+use crate::client::selector_text;
 use crate::plan::{Circle, Split, Splitter, Subexpression};
 use earlier::without_same_time;
 use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher};
@@ -19,6 +20,8 @@ use xxhash_rust::xxh64::xxh64;
 pub(crate) const MAX_NEEDED_PAST: i64 = 7 * 3_600_000;
 /// The default lookback delta of query services, in ms.
 pub(crate) const LOOKBACK: i64 = 5 * 60_000;
+/// Maximum age of the missed times that are evaluated before the present, in ms. Older ones become a gap.
+pub(crate) const MAX_IN_ORDER: i64 = 3_600_000;
 
 /// The settings that apply to all rule files.
 #[derive(Debug, Clone)]
@@ -159,11 +162,6 @@ fn namesakes(rules: &[Arc<Rule>]) -> HashMap<&str, Arc<[usize]>> {
     let mut numbers: HashMap<&str, Vec<usize>> = HashMap::new();
     rules.iter().enumerate().for_each(|(at, rule)| numbers.entry(&rule.name).or_default().push(at));
     numbers.into_iter().map(|(name, all)| (name, all.into())).collect()
-}
-
-/// Returns a selector in PromQL.
-pub(crate) fn selector_text(matchers: &[Matcher]) -> String {
-    format!("{{{}}}", matchers.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
 }
 
 /// Returns whether a rule may write series that match.

@@ -7,11 +7,12 @@ mod late_backlogs;
 mod local;
 pub(crate) mod missing_input;
 mod number;
+mod overlay;
 mod silent_agents;
 
 pub(crate) use local::Local;
 
-use crate::client::missing_input::MissingInput;
+use crate::client::missing_input::{MissingInput, RESULTS};
 use crate::config::QueryFlags;
 use crate::servers::Servers;
 use farview_channels::{Channel, ServicePeers};
@@ -19,7 +20,8 @@ use farview_facts::ruler::{METRICS_HEADER, READY_HEADER};
 use farview_host::hedge::hedged;
 use farview_httpclient::{describe, root_cause};
 use farview_model::number::push_time;
-use farview_model::{Labels, TimeRange};
+use farview_model::{Labels, Matcher, TimeRange};
+use farview_promql::engine::Engine;
 use farview_rules::Sample;
 use farview_siblings::{Kind, Need};
 use farview_storeapi::{Cause, Notice, SenderInfo, attached, notice};
@@ -72,12 +74,16 @@ pub(crate) struct Query<'a> {
     pub(crate) attached: Option<&'a str>,
     /// The value of [`attached::CORRECTIONS`].
     pub(crate) corrections: Option<&'a str>,
+    /// The labels of these series that the query service leaves out of its answers. Only the [`overlay`] needs them.
+    pub(crate) replica_labels: &'a [String],
     /// The values of [`attached::OF_RULERS`].
     pub(crate) unstored: &'a [String],
     /// The value of [`attached::CORRECTED_FOR`].
     pub(crate) corrected_for: Option<u64>,
     /// Whether the answer has to have the stored results, also if they are known to be wrong.
     pub(crate) is_uncorrected: bool,
+    /// Whether the text is a range selector, whose answer has the stored samples.
+    pub(crate) is_raw: bool,
 }
 
 impl<'a> Query<'a> {
@@ -94,9 +100,11 @@ impl<'a> Query<'a> {
             ruler: None,
             attached: None,
             corrections: None,
+            replica_labels: &[],
             unstored: &[],
             corrected_for: None,
             is_uncorrected: matches!(kind, "probe" | "restore"),
+            is_raw: false,
         }
     }
 
@@ -128,7 +136,7 @@ pub(crate) struct Answer {
     pub(crate) is_from_farview: bool,
     /// Whether the query service has said that it is not ready.
     pub(crate) is_from_unready: bool,
-    /// Whether the query service has used the [attached](Query::attached) series.
+    /// Whether the samples were computed with the [attached](Query::attached) series.
     pub(crate) has_used_attached: bool,
     /// Whether histograms were rebuilt from JSON, which lacks some of their fields.
     pub(crate) has_rebuilt_histograms: bool,
@@ -222,6 +230,8 @@ pub(crate) struct Client {
     http: Vec<Servers>,
     grpc: Option<ServicePeers>,
     pub(crate) local: Option<Local>,
+    /// Evaluates the parts of rules that no query service evaluates.
+    pub(crate) engine: Arc<Engine>,
     /// The external labels of this ruler. The results of its replicas never count as missing.
     pub(crate) ruler: Labels,
     /// Its gRPC address, if the query service is in the same process.
@@ -257,6 +267,7 @@ impl Client {
     pub(crate) fn new(
         http: Vec<Servers>,
         grpc: Option<ServicePeers>,
+        engine: Engine,
         flags: &QueryFlags,
         queries: QueryCounts,
     ) -> Self {
@@ -264,6 +275,7 @@ impl Client {
             http,
             grpc,
             local: None,
+            engine: Arc::new(engine),
             ruler: Labels::empty(),
             address: OnceLock::new(),
             metrics: AtomicU64::new(0),
@@ -295,10 +307,8 @@ impl Client {
         let answer = timeout(limit, async {
             let answer = self.first_answer(self.routes(true), query).await?;
             let answer = self.with_corrections_of_others(answer, query).await?;
-            if answer.has_rebuilt_histograms && self.grpc.is_some() && !answer.has_used_attached {
-                return self.first_answer(self.routes(false), query).await;
-            }
-            answer.lost_histogram.clone().map_or(Ok(answer), |text| Err(Failure::Rejected(text)))
+            let answer = self.with_exact_histograms(answer, query).await?;
+            Box::pin(self.with_attached(answer, query)).await
         });
         let late = || Failure::Unavailable(format!("no answer within {limit:?} (--farview.rule-query-timeout)"));
         // The future is large, and each group would have room for several.
@@ -322,9 +332,61 @@ impl Client {
         Ok(answer)
     }
 
-    /// Returns whether the query services take the [corrections](Query::corrections) of recorded series.
-    pub(crate) fn can_send_corrections(&self) -> bool {
-        self.is_from_farview.load(Ordering::Relaxed) && self.has_http_api()
+    /// Repeats a query over gRPC if its answer has histograms from JSON.
+    async fn with_exact_histograms(&self, answer: Answer, query: Query<'_>) -> Result<Answer, Failure> {
+        let has_grpc = self.grpc.is_some() && (answer.is_from_farview || !query.is_raw);
+        if answer.has_rebuilt_histograms && has_grpc && !answer.has_used_attached {
+            return self.first_answer(self.routes(false), query).await;
+        }
+        answer.lost_histogram.clone().map_or(Ok(answer), |text| Err(Failure::Rejected(text)))
+    }
+
+    /// Evaluates a query as an [`overlay`] if the query service has ignored its attached series.
+    async fn with_attached(&self, mut answer: Answer, query: Query<'_>) -> Result<Answer, Failure> {
+        let can_read_ranges = answer.is_from_farview || self.has_http_api();
+        let is_needed = query.attached.or(query.corrections).is_some() && query.unstored.is_empty();
+        if answer.has_used_attached || !is_needed || !can_read_ranges {
+            return Ok(answer);
+        }
+        let all = [query.attached, query.corrections].into_iter().flatten().map(attached::decode);
+        let all = all.collect::<Result<Vec<_>, _>>().map_err(Failure::Rejected)?.concat();
+        let missing = Mutex::new(std::mem::take(&mut answer.missing));
+        let missing_ref = &missing;
+        let read = |overlay::Read { text, start, end, step, is_raw }| async move {
+            let plain = Query::instant(query.kind, &text, start);
+            let part = Query { end, step, is_raw, resolution: Some(0), max_bytes: query.max_bytes, ..plain };
+            self.queries.get_or_create(&[("kind", query.kind.to_owned())]).inc();
+            let answer = self.first_answer(self.routes(true), part).await?;
+            let answer = self.with_exact_histograms(answer, part).await?;
+            let mut known = missing_ref.lock();
+            let new = Vec::from_iter(answer.missing.into_iter().filter(|input| !known.contains(input)));
+            known.extend(new);
+            Ok(answer.samples)
+        };
+        let result = overlay::evaluate(&self.engine, query, &all, read).await;
+        answer.missing = missing.into_inner();
+        match result {
+            Ok(samples) => {
+                answer.samples = samples.unwrap_or(answer.samples);
+                answer.has_used_attached = true;
+            }
+            Err(Failure::Rejected(reason)) => answer.missing.push(MissingInput::of(
+                RESULTS,
+                format!("the rule reads results that are not stored, and cannot be evaluated with them: {reason}"),
+            )),
+            Err(unavailable) => return Err(unavailable),
+        }
+        Ok(answer)
+    }
+
+    /// Returns whether answers have the [corrections](Query::corrections) of this ruler. Thanos returns no ranges over gRPC.
+    pub(crate) fn can_use_own_corrections(&self) -> bool {
+        self.is_from_farview.load(Ordering::Relaxed) || self.has_http_api()
+    }
+
+    /// Returns whether the query services take attached series, and add the corrections of other rulers.
+    pub(crate) fn takes_attached(&self) -> bool {
+        self.is_from_farview.load(Ordering::Relaxed) && self.has_http_api() && !self.only_prometheus_params
     }
 
     /// Returns whether a query service can be asked in another way than by gRPC.
@@ -336,7 +398,7 @@ impl Client {
     async fn with_corrections_of_others(&self, mut answer: Answer, query: Query<'_>) -> Result<Answer, Failure> {
         let mut wrong = answer.late_backlog.iter().chain(&answer.early_results);
         let is_recent = wrong.any(|times| crate::clock::now() - times.maxt < MAX_CORRECTED_AGE);
-        if !is_recent || query.is_uncorrected || !self.has_http_api() {
+        if !is_recent || query.is_uncorrected || !answer.is_from_farview || !self.has_http_api() {
             return Ok(answer);
         }
         let query = Query { corrected_for: Some(self.rules_id.load(Ordering::Relaxed)), ..query };
@@ -482,6 +544,9 @@ impl Client {
                 let request = self.request(local.request(self.method(query), &Self::url("", query)), query);
                 read(local.send(request).await, query).await
             }
+            Route::Grpc { is_farview: false, .. } if query.is_raw => {
+                Err(Failure::Unavailable("the gRPC API of Thanos returns no ranges".to_owned()))
+            }
             Route::Grpc { channel, is_farview } => {
                 let answer = grpc::ask(channel.clone(), query, self.timeout).await?;
                 Ok(Answer { is_from_farview: *is_farview, ..answer })
@@ -559,7 +624,7 @@ async fn read(sent: Result<Response, String>, query: Query<'_>) -> Result<Answer
         return Err(json::rejection(response.status(), &body));
     }
     let is_large = body.len() > 64 << 10;
-    let is_range = query.step > 0;
+    let is_range = query.step > 0 || query.is_raw;
     let parse = move || json::answer(&body, (is_complete, replica_labels.as_deref()), is_range);
     let answer = if is_large { farview_host::blocking(parse).await } else { parse() }?;
     Ok(Answer { is_from_unready, has_used_attached, ..answer })
@@ -570,4 +635,9 @@ pub(crate) fn seconds(millis: i64) -> String {
     let mut text = String::new();
     push_time(&mut text, millis);
     text
+}
+
+/// Returns a selector in PromQL.
+pub(crate) fn selector_text(matchers: &[Matcher]) -> String {
+    format!("{{{}}}", matchers.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
 }

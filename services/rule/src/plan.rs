@@ -19,7 +19,6 @@ use crate::client::{Answer, Client};
 use combined::Combined;
 use farview_model::{Matcher, Samples, TimeRange};
 use farview_promql::ast::Node;
-use farview_promql::engine::Engine;
 use farview_promql::{Queryable, SampleSource, Select, SeriesStream, SourceError, SourceSeries};
 use farview_rules::Sample;
 use long::Long;
@@ -142,12 +141,7 @@ pub(crate) fn plan(rules: &[(Circle, Option<Arc<Split>>)]) -> Vec<Option<Plan>> 
 
 impl Plan {
     /// Returns the complete result of the rule at time `t`.
-    pub(crate) async fn evaluate(
-        &self,
-        client: &Client,
-        engine: &Arc<Engine>,
-        t: i64,
-    ) -> Result<Vec<Sample>, Unusable> {
+    pub(crate) async fn evaluate(&self, client: &Client, t: i64) -> Result<Vec<Sample>, Unusable> {
         let mut parts = Vec::new();
         for (source, part) in self.sources.iter().zip(&self.split.parts) {
             parts.push(match (source, part) {
@@ -162,7 +156,7 @@ impl Plan {
             return Ok(parts.swap_remove(0));
         }
         let is_small = parts.iter().map(Vec::len).sum::<usize>() <= MAX_SERIES_IN_TASK;
-        let engine = Arc::clone(engine);
+        let engine = Arc::clone(&client.engine);
         let remainder = Arc::clone(&self.split.remainder);
         // The splitter has limited the height of the remainder.
         let evaluate = move || engine.instant_in_place(&Placeholders(parts, t), &remainder, t);

@@ -8,6 +8,7 @@ use anyhow::Context;
 use farview_bootstrap::{GrpcClientFlags, SharedRoutes, TaskGroup};
 use farview_channels::{ClientTls, ServicePeers};
 use farview_discovery::{DnsMetrics, Lookup, Target};
+use farview_promql::engine::Engine;
 use std::sync::Arc;
 
 /// Returns the query services that the flags name, apart from `--grpc-query-endpoint`.
@@ -27,6 +28,7 @@ pub(crate) fn query_configs(flags: &QueryFlags) -> anyhow::Result<Vec<ServersCon
 pub(crate) fn connect(
     (flags, grpc): (&QueryFlags, &GrpcClientFlags),
     lookup: &Arc<dyn Lookup>,
+    engine: Engine,
     metrics: &Metrics,
     mut dns: impl FnMut(&'static str) -> DnsMetrics,
     (tasks, routes): (&TaskGroup, Option<SharedRoutes>),
@@ -52,6 +54,7 @@ pub(crate) fn connect(
     let mut client = Client::new(
         http,
         Some(targets).filter(|targets| !targets.is_empty()).map(follow),
+        engine,
         flags,
         metrics.queries.clone(),
     );

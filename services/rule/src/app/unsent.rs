@@ -7,8 +7,7 @@
 //!
 //! The invariant: these results are announced as waiting, and the log counts as unread, until a destination has answered for them.
 
-use crate::book::selector_text;
-use crate::client::{Client, Failure, Query};
+use crate::client::{Client, Failure, Query, selector_text};
 use crate::group::Shared;
 use crate::results::output::Output;
 use crate::results::unsent::UnsentLog;

@@ -1,10 +1,10 @@
 //! Queries over the gRPC Query API. Its times are whole seconds.
 
+use super::overlay::samples_of;
 use super::{Answer, Failure, Query, too_large};
 use farview_channels::Channel;
 use farview_proto::prometheus_copy::TimeSeries;
 use farview_proto::thanos::{self, query_client::QueryClient};
-use farview_rules::Sample;
 use farview_storeapi::query::series_from_proto;
 use prost::Message;
 use std::time::Duration;
@@ -19,10 +19,7 @@ fn failure(status: Status) -> Failure {
 }
 
 fn add(answer: &mut Answer, series: TimeSeries) {
-    let series = series_from_proto(series);
-    let sample = |t, value, histogram| Sample { labels: series.labels.clone(), t, value, histogram };
-    answer.samples.extend(series.timestamps.iter().zip(&series.values).map(|(t, value)| sample(*t, *value, None)));
-    answer.samples.extend(series.histograms.iter().map(|(t, histogram)| sample(*t, 0.0, Some(histogram.clone()))));
+    answer.samples.extend(samples_of(&series_from_proto(series)));
 }
 
 /// Reads the answer of one of the two methods, which have different types for the same messages.

@@ -45,6 +45,8 @@ pub(super) struct Prepared {
     attached: Option<String>,
     /// The value of [`Query::corrections`](crate::client::Query::corrections).
     corrections: Option<String>,
+    /// The value of [`Query::replica_labels`](crate::client::Query::replica_labels).
+    replica_labels: Vec<String>,
     /// See [`History::unreached`](crate::results::history::History::unreached).
     unreached: Option<MissingInput>,
 }
@@ -52,7 +54,12 @@ pub(super) struct Prepared {
 impl Prepared {
     /// Returns a query with these series.
     pub(super) fn add_to<'a>(&'a self, query: Query<'a>) -> Query<'a> {
-        Query { attached: self.attached.as_deref(), corrections: self.corrections.as_deref(), ..query }
+        Query {
+            attached: self.attached.as_deref(),
+            corrections: self.corrections.as_deref(),
+            replica_labels: &self.replica_labels,
+            ..query
+        }
     }
 
     /// Returns whether it changes neither the query nor its answer.
@@ -64,9 +71,13 @@ impl Prepared {
 impl Inputs {
     pub(super) async fn prepare(&self, scope: &Scope) -> Result<Prepared, Failure> {
         let mut unreached = None;
+        let mut replica_labels = Vec::new();
         if self.reads_results {
             unreached = Box::pin(scope.shared.history.unreached()).await;
             // They cannot be read when they are needed, because the destination fails then.
+            if !scope.shared.client.takes_attached() {
+                replica_labels = Box::pin(scope.shared.history.removed_labels(scope.group())).await;
+            }
             if let Ok(added) = Box::pin(scope.shared.history.added_labels(scope.group())).await {
                 for results in [&self.examples, &self.samples] {
                     Box::pin(scope.shared.history.find_tenant_label(results, &scope.shared.output, &added)).await;
@@ -75,7 +86,7 @@ impl Inputs {
         }
         let corrections = as_series(&self.corrections, |labels| Some(labels.clone()));
         let corrections = (!corrections.is_empty()).then(|| attached::encode(&corrections));
-        Ok(Prepared { attached: self.attached(scope).await?, corrections, unreached })
+        Ok(Prepared { attached: self.attached(scope).await?, corrections, replica_labels, unreached })
     }
 
     async fn attached(&self, scope: &Scope) -> Result<Option<String>, Failure> {

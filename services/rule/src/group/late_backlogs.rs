@@ -10,8 +10,7 @@
 
 use super::rule::{MAX_BACKLOG_AGE, RuleRun};
 use super::scope::Scope;
-use crate::book::selector_text;
-use crate::client::Query;
+use crate::client::{Query, selector_text};
 use crate::clock::now;
 use crate::status::gaps::Gap;
 use farview_model::rules::AlertState;
@@ -29,12 +28,17 @@ const MAX_WAIT_FOR_ALERTS: i64 = 60_000;
 pub(super) struct StoredAlerts {
     /// The labels that the ruler and its destination add.
     added: Labels,
+    /// A query service may not know all of these.
+    replica_labels: Vec<String>,
     firing: HashSet<(i64, Labels)>,
 }
 
 impl StoredAlerts {
     fn key(&self, labels: &Labels) -> Labels {
-        labels.without(|name| [METRIC_NAME, ALERT_STATE].contains(&name) || self.added.get(name) == labels.get(name))
+        let is_replica = |name: &str| self.replica_labels.iter().any(|one| one == name);
+        labels.without(|name| {
+            [METRIC_NAME, ALERT_STATE].contains(&name) || is_replica(name) || self.added.get(name) == labels.get(name)
+        })
     }
 
     /// Returns whether some process has sent this start of an alert, or the alert that has this end.
@@ -116,7 +120,11 @@ impl RuleRun {
         let query =
             Query { lookback: interval, ..Query::steps(&text, first - group.query_offset, times.len(), interval) };
         let added = shared.history.added_labels(group).await.unwrap_or_default();
-        let mut stored = StoredAlerts { added: added.with(&shared.external), firing: HashSet::new() };
+        let mut stored = StoredAlerts {
+            added: added.with(&shared.external),
+            replica_labels: shared.history.replica_labels.clone(),
+            firing: HashSet::new(),
+        };
         let answers = shared.client.query_steps(query).await.unwrap_or_default();
         let is_starting = self.first_time.is_none_or(|first| now() - first < MAX_WAIT_FOR_ALERTS);
         if is_of_backlog && is_starting && answers.first().is_none_or(|answer| !answer.missing.is_empty()) {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-/// Maximum age of the progress that is read, in ms. Alerts of older times are not sent anyway.
+/// Maximum age of the progress that is read, in ms. For older times, `ALERTS` tells which alerts were sent.
 const MAX_AGE: i64 = 3_600_000;
 /// Maximum time for which alerts wait for the progress of their group.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,8 +3,9 @@
 use super::catch_up::MAX_STEPS;
 use super::evaluation::evaluate;
 use super::inputs;
-use super::rule::{MAX_IN_ORDER, RuleRun};
+use super::rule::RuleRun;
 use super::scope::Scope;
+use crate::book::MAX_IN_ORDER;
 use crate::client::missing_input::MISSED;
 use crate::clock::now;
 use crate::results::history::{Past, StoredGap, former_labels, gap_labels, progress_labels, rule_of};
@@ -108,10 +109,15 @@ impl RuleRun {
         let cursor = evaluated.unwrap_or(schedule.latest(past.of_other_groups.unwrap_or(began)));
         self.affected = self.resume_gaps(scope, past, cursor, 0);
         self.affected_by_query = self.affected.clone();
+        let unloaded_until = past.unloaded_until.filter(|_| self.state.rule().alerting.is_some());
+        let cursor = unloaded_until.map_or(cursor, |time| schedule.latest(time));
         self.status.lock().cursor = Some(cursor);
         self.query_offset = past.query_offset;
         let has_skipped = self.skip(scope, schedule.latest(now()) - scope.shared.catch_up.min(MAX_IN_ORDER) - 1, false);
-        self.is_taken_over = evaluated.is_some() && !has_skipped;
+        if let Some(last) = self.cursor().filter(|_| has_skipped) {
+            self.add_unsent_times(scope, schedule.next(cursor), last);
+        }
+        self.is_taken_over = evaluated.is_some() && !has_skipped && unloaded_until.is_none();
         schedule.next(self.cursor().unwrap_or(cursor))
     }
 

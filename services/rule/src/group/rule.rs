@@ -7,7 +7,7 @@ use super::refused;
 use super::scope::Scope;
 use super::sent::SentAlerts;
 use super::visibility::Visibility;
-use crate::book::{LOOKBACK, RuleEntry};
+use crate::book::{LOOKBACK, MAX_IN_ORDER, RuleEntry};
 use crate::client::missing_input::{MISSED, MissingInput, QUERY_SERVICE};
 use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
@@ -24,9 +24,6 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use tokio::time::Instant;
-
-/// Maximum age of the missed times that are evaluated before the present, in ms. Older ones become a gap, and their alerts are not sent.
-pub(super) const MAX_IN_ORDER: i64 = 3_600_000;
 
 /// Maximum time for which a rule waits for an answer without parts of write requests, in ms. A receiver may stay overloaded.
 const MAX_WAIT_FOR_WRITES: i64 = 30_000;
@@ -257,7 +254,7 @@ impl RuleRun {
         let prepared = inputs.prepare(scope).await?;
         let is_plain = earlier.is_none() && prepared.is_empty() && !inputs.reads_unlisted;
         if let Some(plan) = self.plan.as_ref().filter(|_| is_plain) {
-            match plan.evaluate(&shared.client, &shared.engine, t).await {
+            match plan.evaluate(&shared.client, t).await {
                 Ok(samples) => return Ok(Answer { samples, ..Answer::default() }),
                 Err(Unusable::Unavailable(text)) => return Err(Failure::Unavailable(text)),
                 Err(Unusable::Separately | Unusable::Lasting) => {}
@@ -647,13 +644,15 @@ impl RuleRun {
         true
     }
 
-    /// Gives up the times that are too old for an evaluation before `t`.
+    /// Makes a gap of the times that are too old for an evaluation before `t`.
     pub(super) fn begin_interval(&mut self, scope: &Scope, t: i64, is_slow: bool) {
         let schedule = scope.group().schedule;
         let has_changed = std::mem::replace(&mut self.is_slow, is_slow) != is_slow;
         let oldest = if is_slow { t } else { t - scope.shared.catch_up.min(MAX_IN_ORDER) };
+        let before = self.cursor();
         let has_skipped = self.skip(scope, oldest - 1, is_slow);
-        if let Some(cursor) = self.cursor().filter(|_| has_skipped && !is_slow) {
+        if let Some((before, cursor)) = before.zip(self.cursor()).filter(|_| has_skipped && !is_slow) {
+            self.add_unsent_times(scope, schedule.next(before), cursor);
             // The state of the alerts has to be stored, or it would soon be too old for a restore.
             scope.shared.output.push(self.state.abort(&scope.context(cursor)).samples, true);
         }

@@ -11,7 +11,6 @@ use crate::results::history::{History, Past};
 use crate::results::output::{Output, Ticket};
 use crate::status::Board;
 use farview_model::Labels;
-use farview_promql::engine::Engine;
 use farview_rules::{Context, Restore, Sample};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -25,7 +24,6 @@ const MIN_WAIT: i64 = 5_000;
 /// The clients and settings that all groups share.
 pub(crate) struct Shared {
     pub(crate) client: Arc<Client>,
-    pub(crate) engine: Arc<Engine>,
     pub(crate) history: History,
     pub(crate) checkpoint: Checkpoint,
     pub(crate) output: Output,

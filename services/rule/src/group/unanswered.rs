@@ -14,8 +14,8 @@
 //! agent for another reason than a failed scrape.
 
 use super::scope::Scope;
-use crate::book::{LOOKBACK, RuleEntry, reachable, selector_text};
-use crate::client::{Query, seconds};
+use crate::book::{LOOKBACK, RuleEntry, reachable};
+use crate::client::{Query, seconds, selector_text};
 use farview_model::rules::AlertState;
 use farview_model::{Labels, Matcher, TimeRange};
 use farview_rules::{ALERTS, AffectedResults, Alert, Pattern, RuleState, Strategy};

@@ -1,6 +1,7 @@
 //! Keeps the alerts that read wrong results, if the query service takes no [corrections](super::corrections).
 //!
-//! Only the HTTP API of Farview's query service takes them. With another one, a rule gets the stored results until they have left its range.
+//! Only the HTTP API of Farview's query service adds those of other rulers. A ruler can add its own, except through the gRPC API of Thanos.
+//! Without them, a rule gets the stored results until they have left its range.
 //! Waiting for that would stop the rule after each short silence. So it goes on, and an alerting rule says that it lacks data.
 //!
 //! For example, the result of 12:00:20 is too low, because a sender has gone silent. An alert on `min_over_time(errors:rate[10m])` that has
@@ -24,7 +25,7 @@ impl RuleRun {
     /// Returns the results of this rule that depend on wrong ones at these evaluation times. Each has the time of the last wrong sample, in ms.
     fn wrong_inputs(&self, scope: &Scope, times: TimeRange) -> Vec<(Pattern, i64)> {
         let client = &scope.shared.client;
-        if client.can_send_corrections() {
+        if client.takes_attached() {
             return Vec::new();
         }
         let rules = Rules::behind(scope, self.number);
@@ -32,10 +33,15 @@ impl RuleRun {
         let offset = scope.group().query_offset;
         let read = TimeRange::new((times.mint - offset).saturating_sub(reach), times.maxt - offset);
         let mut wrong = HashMap::<Labels, i64>::new();
-        for number in recorders(&scope.board.book, self.number) {
+        for number in
+            recorders(&scope.board.book, self.number).into_iter().filter(|_| !client.can_use_own_corrections())
+        {
             let Some(status) = scope.board.rules[number].as_ref().map(|status| status.lock()) else { continue };
             let all = status.corrections.between(read.mint, i64::MAX).filter(|sample| read.contains(sample.t));
-            wrong.extend(all.map(|sample| (sample.labels.only(|name| rules.keeps(name)), sample.t)));
+            for sample in all {
+                let last = wrong.entry(sample.labels.only(|name| rules.keeps(name))).or_default();
+                *last = sample.t.max(*last);
+            }
         }
         // Another ruler announces only the times.
         let of_others = client.late_backlogs.last_early_time(read).filter(|_| rules.reads_other_ruler);

@@ -10,7 +10,7 @@ use axum::routing::post;
 use farview_bootstrap::Process;
 use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup};
 use farview_model::Labels;
-use farview_promql::engine::{EngineOptions, QueryContext, Value};
+use farview_promql::engine::{Engine, EngineOptions, QueryContext, Value};
 use farview_promql::memory::MemoryStorage;
 use parking_lot::Mutex;
 
@@ -36,7 +36,6 @@ fn storage() -> MemoryStorage {
 
 struct Stage {
     client: Client,
-    engine: Arc<Engine>,
     queries: Arc<Mutex<Vec<String>>>,
 }
 
@@ -74,8 +73,14 @@ impl Stage {
         let servers =
             Servers::start(ServersConfig::from_flag(&address.to_string(), 0).unwrap(), &finder, &process.tasks);
         let flags = farview_config::parse::<Config>([format!("--query={address}")]).unwrap().query;
-        let client = Client::new(vec![servers.unwrap()], None, &flags, Default::default());
-        Self { client, engine, queries }
+        let client = Client::new(
+            vec![servers.unwrap()],
+            None,
+            engine.with_options(engine.options().clone()),
+            &flags,
+            Default::default(),
+        );
+        Self { client, queries }
     }
 
     /// Evaluates the plans at time `t`, and compares each result with that of the rule's own query. Returns the queries of the plans, and
@@ -86,7 +91,7 @@ impl Stage {
         self.queries.lock().clear();
         for (query, plan) in rules {
             let result = match plan {
-                Some(plan) => plan.evaluate(&self.client, &self.engine, t).await.ok(),
+                Some(plan) => plan.evaluate(&self.client, t).await.ok(),
                 None => None,
             };
             match result {

@@ -19,9 +19,9 @@ mod thanos;
 
 pub(crate) use relabelled::EarlierLabels;
 
-use crate::book::{Book, GroupEntry, RuleEntry, selector_text};
+use crate::book::{Book, GroupEntry, MAX_IN_ORDER, RuleEntry};
 use crate::client::missing_input::MissingInput;
-use crate::client::{Answer, Client, Failure, Query};
+use crate::client::{Answer, Client, Failure, Query, selector_text};
 use crate::clock::{duration, now};
 use crate::results::earlier::EarlierResults;
 use crate::results::holds::{self, Hold};
@@ -136,6 +136,8 @@ pub(crate) struct History {
     pub(crate) added: OnceLock<Labels>,
     /// Its result in the previous process, or what the results of Thanos show.
     pub(crate) saved_added: OnceLock<Labels>,
+    /// The result of [`Self::removed_labels`].
+    pub(crate) removed: OnceLock<Vec<String>>,
     /// See [`Self::with_added`].
     pub(crate) tenant_label: Mutex<added::TenantLabel>,
     /// Whether a query service has reached the journal of this process.
@@ -168,6 +170,8 @@ pub(crate) struct Past {
     pub(crate) former_names: Vec<(String, String)>,
     /// The last evaluation time of any group, if this one has none. It may have had another name.
     pub(crate) of_other_groups: Option<i64>,
+    /// The last time, an hour ago or earlier, at which the ruler has run without this group. Nobody expects its alerts of these times.
+    pub(crate) unloaded_until: Option<i64>,
     /// See [`WITHOUT_ALERTMANAGER`].
     pub(crate) unsent_until: Option<i64>,
     pub(crate) held: Vec<Hold>,
@@ -318,6 +322,13 @@ impl History {
             // A process before this one may have evaluated these times too, and stopped before its destination took any result.
             let last = self.unsent_log.lock().last.map(|last| last + group.query_offset + group.schedule.interval / 2);
             past.of_other_groups = last.filter(|last| (until.saturating_sub(self.max_age)..until).contains(last));
+        }
+        // Since then, other members may have started before this one.
+        let before_start = since - MAX_IN_ORDER;
+        if past.evaluated.is_some_and(|time| time < before_start) {
+            let last = self.last_evaluation(before_start).await.ok().flatten();
+            past.unloaded_until =
+                last.filter(|last| Some(last - MAX_MARK_DELAY - group.schedule.interval) > past.evaluated);
         }
         Ok(past)
     }

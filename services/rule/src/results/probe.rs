@@ -3,7 +3,7 @@
 //! Rules do not read each other's results from the memory of the ruler, because only the query service knows which labels they get and which other
 //! sources have series of the same name.
 
-use crate::client::{Client, Query};
+use crate::client::{Client, Query, selector_text};
 use crate::results::output::Output;
 use farview_model::{Labels, METRIC_NAME, Matcher, is_stale_nan};
 use farview_rules::Sample;
@@ -39,7 +39,7 @@ pub(crate) enum Sighting {
 }
 
 fn selector(labels: &Labels) -> String {
-    crate::book::selector_text(&Vec::from_iter(labels.iter().map(|(name, value)| Matcher::equal(name, value))))
+    selector_text(&Vec::from_iter(labels.iter().map(|(name, value)| Matcher::equal(name, value))))
 }
 
 impl Probe {

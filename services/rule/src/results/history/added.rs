@@ -3,8 +3,8 @@
 //! An alert on a recorded series has these labels. It must keep them while the endpoint is down and the ruler attaches the series itself.
 
 use super::{History, any_of, progress_labels, progress_matchers};
-use crate::book::{GroupEntry, selector_text};
-use crate::client::{Failure, Query};
+use crate::book::GroupEntry;
+use crate::client::{Failure, Query, selector_text};
 use crate::results::output::Output;
 use farview_model::{Labels, METRIC_NAME, Matcher};
 use farview_rules::Sample;
@@ -42,6 +42,28 @@ fn renamed(labels: &Labels, from: &str, to: &str, added: &Labels) -> Labels {
 }
 
 impl History {
+    /// Returns the labels with which queries show the progress of a group.
+    async fn stored_progress(&self, group: &GroupEntry) -> Result<Option<Labels>, Failure> {
+        // A new replica has not stored any progress yet.
+        let own = [&self.of_replicas().own(&progress_matchers(group))[..], &[Matcher::equal("rule", "")]].concat();
+        let text = selector_text(&own);
+        let query = Query { lookback: self.outage_tolerance, ..Query::instant("probe", &text, crate::clock::now()) };
+        Ok(self.client.query(query).await?.samples.pop().map(|sample| sample.labels))
+    }
+
+    /// Returns the external labels that the query service takes for replica labels. Until a result shows them, these are the ones that
+    /// alerts lack too.
+    pub(crate) async fn removed_labels(&self, group: &GroupEntry) -> Vec<String> {
+        if self.removed.get().is_none()
+            && self.stores_progress
+            && let Ok(Some(stored)) = self.stored_progress(group).await
+        {
+            let removed = self.external.iter().map(|(name, _)| name).filter(|name| stored.get(name).is_none());
+            self.removed.get_or_init(|| removed.map(str::to_owned).collect());
+        }
+        self.removed.get().unwrap_or(&self.replica_labels).clone()
+    }
+
     pub(crate) async fn added_labels(&self, group: &GroupEntry) -> Result<Labels, Failure> {
         if self.recent.is_some() {
             return Ok(Labels::empty());
@@ -49,15 +71,11 @@ impl History {
         if let Some(added) = self.added.get() {
             return Ok(added.clone());
         }
-        // A new replica has not stored any progress yet.
-        let own = [&self.of_replicas().own(&progress_matchers(group))[..], &[Matcher::equal("rule", "")]].concat();
-        let text = selector_text(&own);
-        let query = Query { lookback: self.outage_tolerance, ..Query::instant("probe", &text, crate::clock::now()) };
-        let Some(stored) = self.client.query(query).await?.samples.pop() else {
+        let Some(stored) = self.stored_progress(group).await? else {
             return Ok(self.saved_added.get().cloned().unwrap_or_else(|| self.read_added()));
         };
         let sent = progress_labels(&group.id, "").with(&self.external);
-        let added = stored.labels.without(|name| sent.get(name).is_some());
+        let added = stored.without(|name| sent.get(name).is_some());
         if self.added.set(added.clone()).is_ok() {
             self.save_added(&added);
         }

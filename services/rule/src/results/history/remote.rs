@@ -5,8 +5,8 @@
 
 use super::recorded::remove_continued;
 use super::{History, Past, Unreadable};
-use crate::book::{Book, GroupEntry, selector_text};
-use crate::client::{Failure, Query};
+use crate::book::{Book, GroupEntry};
+use crate::client::{Failure, Query, selector_text};
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
 use futures::future::try_join_all;
 use std::collections::{BTreeSet, HashMap};

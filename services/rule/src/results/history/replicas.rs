@@ -29,6 +29,7 @@ impl History {
             external,
             earlier: Arc::clone(&self.earlier),
             added: Default::default(),
+            removed: Default::default(),
             saved_added: Default::default(),
             tenant_label: Default::default(),
             is_reached: Default::default(),

@@ -11,9 +11,9 @@
 //! can the past, and the group evaluates only the present, for at most [`MAX_WAIT`].
 
 use super::{CATCHING_UP, EVALUATED, History, Past, Unreadable, any_of, names_of};
-use crate::book::{GroupEntry, selector_text};
+use crate::book::GroupEntry;
 use crate::client::missing_input::MissingInput;
-use crate::client::{Failure, Query};
+use crate::client::{Failure, Query, selector_text};
 use crate::clock::now;
 use farview_model::time::{rfc3339_seconds, unix_millis};
 use farview_model::{METRIC_NAME, Matcher, TimeRange};
