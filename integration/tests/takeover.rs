@@ -119,7 +119,7 @@ async fn the_query_service_of_thanos_is_warned_if_senders_reach_receivers_of_bot
     ];
     let server = tonic::transport::Server::builder();
     tokio::spawn(server.serve_with_incoming(InfoServer::new(ThanosReceiver), TcpIncoming::from(listener)));
-    let receiver = start(dir.path(), "receive", &flags).await;
+    let mut receiver = start(dir.path(), "receive", &flags).await;
     push(&format!("http://{address}"), now()).await;
     let query = start(dir.path(), "query", &[format!("--endpoint={}", receiver.grpc)]).await;
     wait_for_pushes(&query, 1).await;
@@ -131,6 +131,16 @@ async fn the_query_service_of_thanos_is_warned_if_senders_reach_receivers_of_bot
     );
     assert!(select_as_thanos(&receiver, "pushed", PartialResponse::Abort).await.is_err());
     assert!(select_as_thanos(&receiver, "other", PartialResponse::Abort).await.unwrap().is_empty());
+
+    let object = dir.path().join("bucket/farview/journal/receive/divided-times.json");
+    until("the times are stored", async || object.exists()).await;
+    receiver.kill().await.unwrap();
+    receiver.restart().unwrap();
+    let is_warned = async || {
+        let frames = select_as_thanos(&receiver, "pushed", PartialResponse::Warn).await.unwrap_or_default();
+        frames.iter().any(|frame| matches!(frame, Frame::Warning(one) if one.text.contains("have divided")))
+    };
+    until("the next process warns too", is_warned).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -157,18 +157,25 @@ async fn watch(receiver: Arc<Receiver>, labels: CommonLabels) {
     }
 }
 
-/// Stores the late backlogs, and reads those of the other members whenever this one gets other slots. Does not return.
-async fn store_late_backlogs(receiver: Arc<Receiver>, folder: Bucket) {
-    let Receiver { journal, deliveries, .. } = &*receiver;
+/// Stores the late backlogs and the [divided times](ThanosPeers). Reads those of the other members whenever this one gets other slots. Does
+/// not return.
+async fn store_findings(receiver: Arc<Receiver>, folder: Bucket) {
+    let Receiver { journal, deliveries, thanos_peers, rules, .. } = &*receiver;
     let mut read_for = None;
     loop {
         let slots = Some(journal.slots());
-        if slots != read_for || !deliveries.late.is_stored() {
-            read_for = slots;
-            if let Err(error) = deliveries.late.sync(&folder, journal.now()).await {
-                // The journal reports that its bucket fails.
-                tracing::debug!(%error, "cannot read or write the late backlogs, retrying");
-            }
+        let has_other_slots = slots != read_for;
+        let mut results = Vec::new();
+        if let Some(peers) = thanos_peers.as_ref().filter(|peers| has_other_slots || !peers.is_stored()) {
+            results.push(peers.sync(&folder, journal.now()).await);
+        }
+        if rules.tenants.flags.expects_senders && (has_other_slots || !deliveries.late.is_stored()) {
+            results.push(deliveries.late.sync(&folder, journal.now()).await);
+        }
+        match results.into_iter().find_map(Result::err) {
+            // The journal reports that its bucket fails.
+            Some(error) => tracing::debug!(%error, "cannot read or write the findings of the receivers, retrying"),
+            None => read_for = slots,
         }
         tokio::time::sleep(Duration::from_secs(2)).await;
     }
@@ -326,9 +333,9 @@ impl farview_bootstrap::App for App {
             Ok(())
         });
 
-        if let Some(folder) = membership.folder.clone().filter(|_| config.tenants.expects_senders) {
-            let storing = store_late_backlogs(Arc::clone(&receiver), folder);
-            process.tasks.spawn("late backlogs", move |stop| async move {
+        if let Some(folder) = membership.folder.clone() {
+            let storing = store_findings(Arc::clone(&receiver), folder);
+            process.tasks.spawn("findings", move |stop| async move {
                 stop.run_until_cancelled(storing).await;
                 Ok(())
             });
