@@ -68,8 +68,12 @@ impl Scrapes {
     /// Two servers have a sample of their own in each interval. Receivers that take turns have that too, but at a fraction of it.
     fn origin(&self, other: &Self) -> Origin {
         let since_previous = |time: &i64| {
-            let previous = self.times[..self.times.partition_point(|own| own <= time)].last()?;
-            Some(time - previous).filter(|distance| *distance <= self.interval + self.jitter)
+            let (earlier, later) = self.times.split_at(self.times.partition_point(|own| own <= time));
+            let distance = time - earlier.last()?;
+            // The other source has the scrape that this one lacks.
+            let continues = (distance - self.interval).abs() <= ALIGNED_WITHIN + self.jitter
+                && later.first().is_none_or(|next| next - time > self.interval / 2);
+            (distance <= self.interval + self.jitter && !continues).then_some(distance)
         };
         let mut distances = Vec::from_iter(other.times.iter().filter_map(since_previous));
         distances.sort_unstable();

@@ -1222,15 +1222,21 @@ fn shares_are_combined_for_thanos_unless_they_may_be_two_servers() {
         let data = ChunkData::Raw(Chunk::encode_xor(&times, &vec![1.0; times.len()]));
         AggrChunk { mint: times[0], maxt: times[times.len() - 1], data, source }
     };
-    let are_combined = |of_thanos: Vec<i64>, of_farview: Vec<i64>| {
+    let count_combined = |of_thanos: Vec<i64>, of_farview: Vec<i64>| {
         let mut chunks = vec![chunk(of_thanos, true), chunk(of_farview, false)];
         assert!(has_shares(&chunks));
         combine_shares(&mut chunks, TimeRange::ALL).unwrap();
-        chunks.is_sorted_by(|a, b| a.maxt < b.mint)
+        let count = chunks.iter().map(|chunk| chunk.num_samples().unwrap()).sum::<usize>();
+        chunks.is_sorted_by(|a, b| a.maxt < b.mint).then_some(count)
     };
     let server = |count: i64, offset: i64| Vec::from_iter((0..count).map(|scrape| scrape * 30_000 + offset));
     let (of_thanos, of_farview) = server(40, 0).into_iter().partition(|time| time % 90_000 == 0);
-    assert!(are_combined(of_thanos, of_farview));
-    assert!(!are_combined(server(6, 0), server(6, 4_100)));
-    assert!(!are_combined(server(100, 0), server(100, 10_000)));
+    assert_eq!(count_combined(of_thanos, of_farview), Some(40));
+    // The sender changes between the receivers after several scrapes.
+    let (first, second): (Vec<_>, Vec<_>) = server(60, 0).into_iter().partition(|time| time / 300_000 % 2 == 0);
+    assert_eq!([count_combined(first.clone(), second.clone()), count_combined(second, first)], [Some(60); 2]);
+    // These are replicas, of which the second has one more scrape.
+    assert_eq!(count_combined(server(100, 0), server(100, 29_990)), Some(101));
+    assert_eq!(count_combined(server(6, 0), server(6, 4_100)), None);
+    assert_eq!(count_combined(server(100, 0), server(100, 10_000)), None);
 }
