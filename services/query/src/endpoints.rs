@@ -30,7 +30,7 @@ use farview_discovery::{
     TargetStatus, Vitals,
 };
 use farview_facts::Limits;
-use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
+use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange, TimeSet};
 use farview_storeapi::{EndpointInfo, InfoOptions, MissingData, Notice, Role, StoreInfo, TsdbInfo, notice};
 use farview_telemetry::GrpcMetrics;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -78,13 +78,29 @@ impl Probe for InfoProbe {
     }
 
     fn is_same_party(&self, before: &EndpointInfo, now: &EndpointInfo) -> bool {
-        // A process that restarts with the same data is the same endpoint. One with another component or other labels
-        // is not. Nor is Farview in the place of Thanos, because it does not serve the data of the volume.
-        before.component == now.component
-            && before.version.is_empty() == now.version.is_empty()
-            && (before.label_sets == now.label_sets
-                || (!now.instance_id.is_empty() && before.instance_id == now.instance_id))
+        is_same_endpoint(before, now)
     }
+}
+
+/// Returns whether a request that was planned with the announcement `before` may be sent to the process that announces `now`.
+///
+/// A process that restarts with the same data is the same endpoint. One with another component or other labels is not. Nor is Farview in
+/// the place of Thanos, because it does not serve the data of the volume. Behind one address, the next store may not have listed all blocks yet.
+fn is_same_endpoint(before: &EndpointInfo, now: &EndpointInfo) -> bool {
+    let is_announced = |tsdb: &TsdbInfo| {
+        let own = now.store.iter().flat_map(|store| &store.tsdbs).filter(|other| other.labels == tsdb.labels);
+        TimeSet::from_iter(own.map(|other| other.range)).outside(tsdb.range).is_empty()
+    };
+    let is_same_process = !now.instance_id.is_empty() && before.instance_id == now.instance_id;
+    // The processes of Thanos cannot be told apart.
+    let has_all_blocks = || {
+        now.role() != Role::Store
+            || now.instance_id.is_empty()
+            || before.store.iter().flat_map(|store| &store.tsdbs).all(is_announced)
+    };
+    before.component == now.component
+        && before.version.is_empty() == now.version.is_empty()
+        && (is_same_process || before.label_sets == now.label_sets && has_all_blocks())
 }
 
 /// Maximum interval between updates of the ledger. A name without addresses causes no change of the endpoints.
@@ -677,4 +693,29 @@ pub(crate) fn data_identity(info: &EndpointInfo) -> &str {
     // An endpoint that cannot remove replica labels sends its series in a different order.
     let fit = info.store.as_ref().is_some_and(|store| store.supports_without_replica_labels);
     if fit { &info.data_identity } else { "" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_store_at_an_address_is_the_same_endpoint_only_if_it_has_all_times() {
+        let store = |instance: &str, maxt| EndpointInfo {
+            component: "store".to_owned(),
+            instance_id: instance.to_owned(),
+            store: Some(farview_storeapi::StoreInfo {
+                range: TimeRange::new(0, maxt),
+                supports_sharding: true,
+                supports_without_replica_labels: true,
+                tsdbs: vec![TsdbInfo {
+                    labels: Labels::from_pairs([("cluster", "a")]),
+                    range: TimeRange::new(0, maxt),
+                }],
+            }),
+            ..EndpointInfo::default()
+        };
+        let others = [store("b", 99), store("b", 100), store("b", 101), store("a", 99)];
+        assert_eq!(others.map(|other| is_same_endpoint(&store("a", 100), &other)), [false, true, true, true]);
+    }
 }
