@@ -457,11 +457,17 @@ async fn an_alert_on_recorded_series_gets_a_late_backlog_although_the_query_serv
          {record: failures, expr: 'sum by (cluster) (instance:failed)'},
          {alert: Failed, expr: 'min_over_time(failures[2s]) > 0 and on () count(failures) == 1 and on () count(up) > 0'}",
     );
-    let ruler = ruler(dir, ("a", "replica"), &rules, plain_proxy(of_query.0).await, &inbox).await;
-    let query = query_service(dir, of_query, &[&receiver, &ruler]).await;
+    let proxy = plain_proxy(of_query.0).await;
+    let own = ruler(dir, ("a", "replica"), &rules, proxy, &inbox).await;
+    let other =
+        ruler(dir, ("other", "ruler"), &group("{alert: Other, expr: instance:failed > 0}"), proxy, &inbox).await;
+    let query = query_service(dir, of_query, &[&receiver, &own, &other]).await;
     deliver_late(&query, &url, end).await;
     let alert = arrival(&inbox, "Failed", 0, Received::is_firing).await;
     assert!((5_000..10_000).contains(&(alert.starts_at - 180_000 - end)), "{alert:?}");
+    let names_cause =
+        async || shown_rule(&other, "Other").await["lastError"].to_string().contains("takes no corrections");
+    farview_testkit::until("the rule of another ruler says what it lacks", names_cause).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

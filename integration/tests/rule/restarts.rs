@@ -129,7 +129,7 @@ async fn a_ruler_without_storage_continues_from_its_remote_write_endpoint() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_incidents_of_a_long_downtime_are_sent_unless_the_ruler_has_run_without_their_group() {
+async fn the_incidents_of_a_long_downtime_are_sent_unless_they_were_sent_or_their_group_was_unloaded() {
     const RULES: &str = "groups: [{name: a, interval: 10s, rules: [{alert: Failed, expr: 'failed > 0', for: 30s}]}]";
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
@@ -152,6 +152,13 @@ async fn the_incidents_of_a_long_downtime_are_sent_unless_the_ruler_has_run_with
         incident("unloaded", 160),
         progress("other", ago(140)),
         incident("old", 120),
+        incident("sent", 100),
+        // A replica of Thanos has fired this alert just after the time at which the ruler would have.
+        series(
+            &[("__name__", "ALERTS"), ("alertname", "Failed"), ("alertstate", "firing"), ("id", "sent")],
+            &Vec::from_iter((0..8).map(|number| (ago(100) + 39_999 + number * 10_000, 1.0))),
+        ),
+        incident("later", 80),
         incident("recent", 30),
     ];
     push(&url, &past).await;
@@ -162,9 +169,11 @@ async fn the_incidents_of_a_long_downtime_are_sent_unless_the_ruler_has_run_with
     args.extend([format!("--query={}", all.url()), format!("--data-dir={}/ruler", dir.display())]);
     args.push(format!("--remote-write.config={}", json!({"remote_write": [{"url": format!("{url}/api/v1/receive")}]})));
     let _ruler = start(dir, "rule", addresses(), &args).await;
-    for (id, minutes) in [("recent", 30), ("old", 120)] {
+    for (id, minutes) in [("recent", 30), ("old", 120), ("later", 80)] {
         let alert = arrival(&inbox, "Failed", 0, |alert| alert.is_firing() && alert.labels["id"] == id).await;
         assert!((30_000..40_000).contains(&(alert.starts_at - ago(minutes))), "{alert:?}");
     }
-    assert!(inbox.named("Failed").iter().all(|alert| alert.labels["id"] != "unloaded"), "{:#?}", inbox.named("Failed"));
+    let is_unwanted =
+        |alert: &Received| alert.is_firing() && ["unloaded", "sent"].iter().any(|id| alert.labels["id"] == *id);
+    assert!(!inbox.named("Failed").iter().any(is_unwanted), "{:#?}", inbox.named("Failed"));
 }

@@ -1,6 +1,6 @@
 //! Tests alerts whose inputs or state are not stored, because they are provisional or were refused.
 
-use super::bucket::{push, push_zeros, ruler_over, silent_cluster};
+use super::bucket::{push, push_zeros, ruler_over, scrapes, silent_cluster};
 use super::{addresses, arrival, now, rule_arguments, start};
 use crate::receive::start_all;
 use farview_integration::Farview;
@@ -86,7 +86,7 @@ async fn a_provisional_result_has_the_tenant_under_which_it_is_stored() {
         let waiting = arrival(&inbox, "High", 0, |alert| alert.annotations["missing_data"].is_string()).await;
         arrival(&inbox, "High", waiting.arrived + 6_000, Received::is_firing).await;
         // The results from before the silence was noticed are corrected when the sender is back.
-        push_zeros(&url, &[("up", "west")], super::bucket::scrapes(now() - 595_000, now())).await;
+        push_zeros(&url, &[("up", "west")], scrapes(now() - 595_000, now())).await;
         let is_complete = |alert: &Received| alert.annotations["missing_data"].is_null();
         let complete = arrival(&inbox, "High", now(), is_complete).await;
         arrival(&inbox, "High", complete.arrived + 6_000, Received::is_firing).await;
@@ -239,4 +239,46 @@ async fn an_alert_of_another_ruler_begins_on_refused_results() {
     args.extend([format!("--query={}", query.url()), format!("--data-dir={}", other.display())]);
     let _alerting = start(&other, "rule", addresses(), &args).await;
     assert_eq!(arrival(&inbox, "High", 0, Received::is_firing).await.labels["id"], "new");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_gets_the_incident_of_an_outage_through_remote_write_although_that_replaces_labels() {
+    let run = async |flags: &[&str], relabel: serde_json::Value| {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let (all, url) = start_all(dir, &["--no-farview.compaction"]).await;
+        let end = (now() - 120_000) / 5_000 * 5_000;
+        push_zeros(&url, &[("up", "west")], scrapes(end - 20 * 60_000, end)).await;
+        all.until("up", &[], "a warning about the sender", |answer| !answer.warnings().is_empty()).await.unwrap();
+        let inbox = Inbox::start(None).await.unwrap();
+        std::fs::create_dir(dir.join("target")).unwrap();
+        let (target, target_url) =
+            start_all(&dir.join("target"), &[&["--no-farview.compaction"], flags].concat()).await;
+        let endpoints = [all.grpc, target.grpc].map(|grpc| format!("--endpoint={grpc}"));
+        let query = start(dir, "query", addresses(), &endpoints).await;
+        let rules = "groups: [{name: a, rules: [
+            {record: 'job:failed', expr: 'sum without (instance) (last_over_time(failed[3s]))'}, {alert: Failed, expr: 'job:failed'}]}]";
+        let mut args = rule_arguments(dir, rules, &inbox);
+        let endpoint = json!({"url": format!("{target_url}/api/v1/receive"), "write_relabel_configs": relabel});
+        args.extend([format!("--query={}", query.url()), format!("--data-dir={}/ruler", dir.display())]);
+        args.push(format!("--remote-write.config={}", json!({"remote_write": [endpoint]})));
+        let _ruler = start(dir, "rule", addresses(), &args).await;
+        let progress = "farview_rule_evaluated_timestamp_seconds{rule=''}";
+        query.until(progress, &[], "an evaluation", |answer| !answer.vector().is_empty()).await.unwrap();
+        let incident = now() + 3_000;
+        let is_over = format!("{progress} > {}", incident / 1_000 + 6);
+        query.until(&is_over, &[], "later evaluations", |answer| !answer.vector().is_empty()).await.unwrap();
+        push_zeros(&url, &[("failed", "west")], vec![incident]).await;
+        push_zeros(&url, &[("up", "west")], scrapes(end + 5_000, end + 9 * 60_000)).await;
+        arrival(&inbox, "Failed", 0, Received::is_firing).await;
+    };
+    tokio::join!(
+        // The last result of the gap is a stale marker.
+        run(&[], json!([])),
+        run(&["--receive.default-tenant-id=rules"], json!([])),
+        run(
+            &[],
+            json!([{"source_labels": ["cluster"], "regex": "(.+)", "target_label": "cluster", "replacement": "eu-$1"}])
+        ),
+    );
 }

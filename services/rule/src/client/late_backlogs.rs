@@ -112,10 +112,10 @@ impl LateBacklogs {
         early[std::mem::replace(seen, early.len())..].to_vec()
     }
 
-    /// Returns the last of these times that may have early results.
-    pub(crate) fn last_early_time(&self, times: TimeRange) -> Option<i64> {
-        let early = &self.state.lock().early;
-        early.iter().filter(|one| one.overlaps(times)).map(|one| one.maxt.min(times.maxt)).max()
+    /// Returns the last of these times whose results may be early, or may lack a backlog.
+    pub(crate) fn last_wrong_time(&self, times: TimeRange) -> Option<i64> {
+        let State { early, known, .. } = &*self.state.lock();
+        early.iter().chain(known).filter(|one| one.overlaps(times)).map(|one| one.maxt.min(times.maxt)).max()
     }
 
     /// Returns whether some ruler may record a metric.

@@ -130,7 +130,8 @@ impl RuleRun {
         if let Some(cause) = cause
             && answers[0].as_ref().is_ok_and(|answer| answer.missing.is_empty())
         {
-            let returned = inputs::affected(self.entry(scope), &cause.missing_inputs).patterns().to_vec();
+            let returned =
+                inputs::affected(&scope.shared, self.entry(scope), &cause.missing_inputs).patterns().to_vec();
             self.note_silences(&Gap::new(cause.since, cause.since, returned.iter().cloned().collect()));
             Box::pin(self.correct_early_results(scope, cause.since, returned)).await;
             Box::pin(self.recheck_ends_until(scope, cause.since, cause.since)).await;
@@ -183,7 +184,7 @@ impl RuleRun {
     }
 
     fn affected_by_inputs(&self, scope: &Scope, t: i64) -> AffectedResults {
-        inputs::affected(self.entry(scope), &inputs::missing_inputs(scope, self.number, t, false))
+        inputs::affected(&scope.shared, self.entry(scope), &inputs::missing_inputs(scope, self.number, t, false))
     }
 
     /// Returns the first of [`Self::wanted_gaps`] that does not wait for other rules. The times that a slow group has skipped come last.

@@ -136,8 +136,12 @@ pub(super) async fn correct_results(scope: &Scope, number: usize, last: i64) -> 
 pub(crate) async fn correct_for_others(scope: &Scope, number: usize, last: i64) -> bool {
     let Some(missing_inputs) = correct_results(scope, number, last).await else { return false };
     let others = missing_inputs.iter().filter(|input| !input.pattern.source.starts_with(SenderInfo::COMPONENT));
-    !inputs::affected(&scope.board.book.rules[number], others.filter(|input| input.waiting_metric().is_none()))
-        .is_total()
+    !inputs::affected(
+        &scope.shared,
+        &scope.board.book.rules[number],
+        others.filter(|input| input.waiting_metric().is_none()),
+    )
+    .is_total()
 }
 
 /// Describes the past results that a rule reads, while their backlog is arriving. Answers no longer mention the silence then, and the results
@@ -318,7 +322,7 @@ impl RuleRun {
             // The results in a gap are stored later, with the backlog.
             let gaps = status.visible.gaps.iter().filter(|gap| (gap.first..=gap.last).contains(&time));
             let waiting: AffectedResults = gaps.flat_map(|gap| gap.affected.patterns()).cloned().collect();
-            let unknown = inputs::affected(entry, &missing);
+            let unknown = inputs::affected(&scope.shared, entry, &missing);
             let affected = waiting.union(&unknown);
             let result =
                 self.state.evaluate_partly(&scope.context(time), answer.samples, &affected, &mut |_| Ok(Vec::new()));

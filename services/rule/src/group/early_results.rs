@@ -37,7 +37,8 @@ impl RuleRun {
             corrections.waiting = None;
         }
         let missing = timeout(scope.time_for_second_query(), correct_results(scope, self.number, last)).await;
-        let unknown = missing.ok().flatten().map(|missing| inputs::affected(self.entry(scope), &missing));
+        let unknown =
+            missing.ok().flatten().map(|missing| inputs::affected(&scope.shared, self.entry(scope), &missing));
         // Other rulers go on as soon as the gap is filled.
         write_changes(scope, self.number).await;
         for sender in &senders {

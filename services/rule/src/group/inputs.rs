@@ -1,7 +1,7 @@
 //! Finds out which results of other rules an evaluation lacks, and which [kept](crate::status::kept) ones it sends along with its query.
 
 use super::refused;
-use super::scope::Scope;
+use super::scope::{Scope, Shared};
 use crate::book::{LOOKBACK, RuleEntry};
 use crate::client::missing_input::{BUCKET, MissingInput, RESULTS};
 use crate::client::{Answer, Failure, Query};
@@ -306,7 +306,7 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
         let affected: AffectedResults = gaps.flat_map(|gap| gap.affected.patterns()).cloned().collect();
         missing_inputs.extend(affected.patterns().iter().map(|pattern| MissingInput {
             text: format!("the rule {name} has results that wait for: {}", pattern.source),
-            pattern: pattern.clone(),
+            pattern: Pattern { labels: scope.shared.as_stored(input.entry, &pattern.labels), ..pattern.clone() },
             endpoint: None,
             complete_until: None,
             is_from_gap: true,
@@ -358,12 +358,14 @@ pub(super) fn unseen(scope: &Scope, reader: usize, t: i64) -> Vec<MissingInput> 
 
 /// Returns the results of a rule that may be wrong without these data.
 pub(crate) fn affected<'a>(
+    shared: &Shared,
     entry: &RuleEntry,
     missing_inputs: impl IntoIterator<Item = &'a MissingInput>,
 ) -> AffectedResults {
-    let narrow = |MissingInput { pattern, .. }: &MissingInput| Pattern {
-        labels: pattern.labels.only(|name| entry.kept.keeps(name)),
-        ..pattern.clone()
+    let narrow = |MissingInput { pattern, .. }: &MissingInput| {
+        let kept = pattern.labels.only(|name| entry.kept.keeps(name));
+        let labels = if entry.rule.alerting.is_some() { kept } else { shared.as_stored(entry, &kept) };
+        Pattern { labels, ..pattern.clone() }
     };
     missing_inputs.into_iter().map(narrow).collect()
 }

@@ -30,6 +30,8 @@ pub(super) struct StoredAlerts {
     added: Labels,
     /// A query service may not know all of these.
     replica_labels: Vec<String>,
+    /// The first time that this process has evaluated, in ms.
+    own_from: i64,
     firing: HashSet<(i64, Labels)>,
 }
 
@@ -48,7 +50,9 @@ impl StoredAlerts {
         let key = self.key(&if is_in_journal { alert.labels.with(&self.added) } else { alert.labels.clone() });
         let was_firing = |time| self.firing.contains(&(time, key.clone()));
         if !alert.resolved {
-            return was_firing(alert.starts_at);
+            // Thanos evaluates at other times, so the next time is the first one that shows its alert.
+            let next = scope.group().schedule.next(alert.starts_at);
+            return was_firing(alert.starts_at) || next < self.own_from && was_firing(next);
         }
         // An end pages nobody, but it would resolve an alert that a replica holds.
         let notifier = &scope.shared.notifier;
@@ -110,7 +114,9 @@ impl RuleRun {
         if !is_of_backlog && !self.may_be_sent_by_replica(scope, gap, times[0]).await {
             return Some(StoredAlerts::default());
         }
-        let times = [&[group.schedule.previous(times[0])], times].concat();
+        let own_from = self.first_time.unwrap_or_else(now);
+        let next = times.last().map(|last| group.schedule.next(*last)).filter(|next| *next < own_from);
+        let times = [&[group.schedule.previous(times[0])], times, next.as_slice()].concat();
         let first = times[0];
         let rule = self.state.rule();
         let labels = [(METRIC_NAME, ALERTS), ("alertname", &rule.name), (ALERT_STATE, AlertState::Firing.name())];
@@ -123,6 +129,7 @@ impl RuleRun {
         let mut stored = StoredAlerts {
             added: added.with(&shared.external),
             replica_labels: shared.history.replica_labels.clone(),
+            own_from,
             firing: HashSet::new(),
         };
         let answers = shared.client.query_steps(query).await.unwrap_or_default();

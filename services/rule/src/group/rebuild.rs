@@ -49,7 +49,8 @@ pub(super) fn through_producers(scope: &Scope, reader: usize, outages: &[Missing
         if seen.insert(number) {
             let producer = &rules[number as usize];
             for MissingInput { pattern, .. } in &mut outages {
-                pattern.labels = pattern.labels.only(|name| producer.kept.keeps(name));
+                pattern.labels =
+                    scope.shared.as_stored(producer, &pattern.labels.only(|name| producer.kept.keeps(name)));
             }
             left.extend(producer.producers.iter());
         }

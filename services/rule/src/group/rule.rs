@@ -426,7 +426,7 @@ impl RuleRun {
         match (scope.group().strategy, missing_inputs.first()) {
             (Strategy::Warn, _) | (_, None) => AffectedResults::default(),
             (Strategy::Abort, Some(first)) => AffectedResults::total(&first.pattern.source),
-            (Strategy::Auto, _) => inputs::affected(self.entry(scope), missing_inputs),
+            (Strategy::Auto, _) => inputs::affected(&scope.shared, self.entry(scope), missing_inputs),
         }
     }
 

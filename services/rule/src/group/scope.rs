@@ -1,7 +1,7 @@
 //! The clients and settings with which the rules of a group are evaluated.
 
 use super::overlap::Overlap;
-use crate::book::{Book, GroupEntry};
+use crate::book::{Book, GroupEntry, RuleEntry};
 use crate::client::Client;
 use crate::clock::duration;
 use crate::metrics::{GroupMetrics, Metrics};
@@ -10,8 +10,8 @@ use crate::results::checkpoint::Checkpoint;
 use crate::results::history::{History, Past};
 use crate::results::output::{Output, Ticket};
 use crate::status::Board;
-use farview_model::Labels;
-use farview_rules::{Context, Restore, Sample};
+use farview_model::{Labels, METRIC_NAME};
+use farview_rules::{ALERTS, Context, Restore, Sample};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
@@ -51,6 +51,21 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Returns those `labels` of some results of a rule that these still have when they are stored. Remote write can relabel them, and a
+    /// receiver replaces the tenant.
+    pub(crate) fn as_stored(&self, entry: &RuleEntry, labels: &Labels) -> Labels {
+        if self.history.recent.is_some() || labels.is_empty() {
+            return labels.clone();
+        }
+        let metric = if entry.rule.alerting.is_some() { ALERTS } else { &entry.rule.name };
+        let sent = self.output.stored_labels(&labels.with(&Labels::from_pairs([(METRIC_NAME, metric)])));
+        labels.without_pairs(|name, value| {
+            // Receivers correct the tenant in what they announce, so only the rules of this ruler need that.
+            sent.as_ref().is_some_and(|sent| sent.get(name) != Some(value))
+                || entry.is_read && self.history.may_replace(name, value)
+        })
+    }
+
     /// Returns the value of [`WRITER_LABEL`](farview_storeapi::corrections::WRITER_LABEL).
     pub(crate) fn writer(&self, book: &Book) -> String {
         let names = Labels::from_pairs(book.rules.iter().map(|entry| (&entry.rule.name, "1")));

@@ -13,7 +13,7 @@
 //! The invariant: beside a silent agent, an alert ends only if each series that it has read has a newer sample, or was ended by a running
 //! agent for another reason than a failed scrape.
 
-use super::scope::Scope;
+use super::scope::{Scope, Shared};
 use crate::book::{LOOKBACK, RuleEntry, reachable};
 use crate::client::{Query, seconds, selector_text};
 use farview_model::rules::AlertState;
@@ -126,6 +126,8 @@ pub(super) async fn keep(
 
 /// An alerting rule, and the rules whose results it reads directly or through others.
 pub(super) struct Rules<'a> {
+    shared: &'a Shared,
+    /// The alerting rule comes last.
     all: Vec<&'a RuleEntry>,
     /// Whether they read recorded series of another ruler, which may be derived from any series in any way.
     pub(super) reads_other_ruler: bool,
@@ -139,7 +141,7 @@ impl<'a> Rules<'a> {
         let foreign = all.iter().flat_map(|entry| &entry.selectors).filter(|one| one.recorded.is_none());
         let reads_other_ruler =
             foreign.flat_map(|one| &one.metric).any(|metric| scope.shared.client.late_backlogs.is_recorded(metric));
-        Self { all, reads_other_ruler }
+        Self { shared: &scope.shared, all, reads_other_ruler }
     }
 
     /// Returns whether a result changes as soon as a scrape is overdue. Without a range, the last samples count for the whole lookback.
@@ -178,7 +180,9 @@ impl<'a> Rules<'a> {
     fn results_of(&self, labels: &Labels, sender: &Pattern) -> Pattern {
         // The other ruler may have removed any label, and may write to another tenant.
         let is_kept = |name: &str| self.keeps(name) && !(self.reads_other_ruler && name.contains("tenant"));
-        Pattern { labels: labels.only(is_kept), is_exact: sender.is_exact && !self.reads_other_ruler, ..sender.clone() }
+        let inputs = self.all.iter().rev().skip(1);
+        let labels = inputs.fold(labels.only(is_kept), |labels, input| self.shared.as_stored(input, &labels));
+        Pattern { labels, is_exact: sender.is_exact && !self.reads_other_ruler, ..sender.clone() }
     }
 
     /// Returns the selectors of scraped series. `up` stands for those of several metrics, which `timestamp` does not accept, and for

@@ -1,8 +1,8 @@
 //! Keeps the alerts that read wrong results, if the query service takes no [corrections](super::corrections).
 //!
 //! Only the HTTP API of Farview's query service adds those of other rulers. A ruler can add its own, except through the gRPC API of Thanos.
-//! Without them, a rule gets the stored results until they have left its range.
-//! Waiting for that would stop the rule after each short silence. So it goes on, and an alerting rule says that it lacks data.
+//! Without them, a rule gets the stored results until they have left its range. Waiting for that would stop the rule after each short silence.
+//! So it goes on, and an alerting rule says that it lacks data. It also says so after a late backlog, whose incidents it cannot find.
 //!
 //! For example, the result of 12:00:20 is too low, because a sender has gone silent. An alert on `min_over_time(errors:rate[10m])` that has
 //! fired since 11:00 goes on until 12:10:20. The alerts of other clusters, and those that begin later, end as usual.
@@ -14,14 +14,26 @@ use super::rule::RuleRun;
 use super::scope::Scope;
 use super::unanswered::Rules;
 use crate::client::missing_input::{MissingInput, RESULTS};
+use crate::clock::now;
 use farview_model::{Labels, TimeRange};
 use farview_rules::{Alert, Pattern};
 use std::collections::HashMap;
 
 const TEXT: &str = "recorded series that the rule reads were stored before their samples had arrived, and the query service takes no \
                     corrections; give their group a query_offset, or use the HTTP API of Farview's query service";
+/// Time after the arrival of a backlog for which a rule says that it lacks it, in ms. That has to cause the alert on missing data.
+const REPORTED_FOR: i64 = 15 * 60_000;
 
 impl RuleRun {
+    /// Returns whether a backlog has recently arrived for which the rule gets no corrections.
+    fn lacks_backlog(&self, scope: &Scope) -> bool {
+        let client = &scope.shared.client;
+        let lacks_own = || !client.can_use_own_corrections() && !recorders(&scope.board.book, self.number).is_empty();
+        now() - client.late_backlogs.last_arrival() < REPORTED_FOR
+            && !client.takes_attached()
+            && (lacks_own() || Rules::behind(scope, self.number).reads_other_ruler)
+    }
+
     /// Returns the results of this rule that depend on wrong ones at these evaluation times. Each has the time of the last wrong sample, in ms.
     fn wrong_inputs(&self, scope: &Scope, times: TimeRange) -> Vec<(Pattern, i64)> {
         let client = &scope.shared.client;
@@ -44,7 +56,7 @@ impl RuleRun {
             }
         }
         // Another ruler announces only the times.
-        let of_others = client.late_backlogs.last_early_time(read).filter(|_| rules.reads_other_ruler);
+        let of_others = client.late_backlogs.last_wrong_time(read).filter(|_| rules.reads_other_ruler);
         let all = wrong.into_iter().chain(of_others.map(|time| (Labels::empty(), time)));
         all.map(|(labels, time)| (Pattern { labels, is_exact: false, source: RESULTS.into() }, time)).collect()
     }
@@ -68,7 +80,7 @@ impl RuleRun {
     /// anyway, so other rules must not wait for them.
     pub(super) fn describe_wrong_inputs(&self, scope: &Scope, t: i64) -> Option<MissingInput> {
         let is_alerting = self.state.rule().alerting.is_some();
-        (is_alerting && !self.wrong_inputs(scope, TimeRange::new(t, t)).is_empty())
+        (is_alerting && (self.lacks_backlog(scope) || !self.wrong_inputs(scope, TimeRange::new(t, t)).is_empty()))
             .then(|| MissingInput::of(RESULTS, TEXT))
     }
 }

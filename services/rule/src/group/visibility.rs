@@ -30,7 +30,10 @@ pub(super) struct Visibility {
 
 struct Pending {
     ticket: Ticket,
-    probe: Option<Probe>,
+    /// That for the last results. If these are only stale markers, that for the samples before them comes first.
+    probes: Vec<Probe>,
+    /// Whether they fill a gap. Other results of their metric may already be stored for these times.
+    is_past: bool,
     queued: Instant,
     /// Whether a rule reads the results at once. Otherwise it does so an interval later.
     is_urgent: bool,
@@ -66,7 +69,11 @@ impl Visibility {
         let queued = waiting.map_or_else(Instant::now, |before| before.queued);
         if let Some(ticket) = shared.output.replace(samples, ended, is_past) {
             let is_urgent = is_urgent || self.pending.as_ref().is_some_and(|before| before.is_urgent);
-            self.pending = Some(Box::new(Pending { ticket, probe, queued, is_urgent, ends_old_series }));
+            let earlier = self.pending.take().into_iter().flat_map(|before| before.probes).find(Probe::has_samples);
+            // A series is absent too while none of its samples has arrived.
+            let earlier = earlier.filter(|_| probe.as_ref().is_some_and(|probe| !probe.has_samples()));
+            let probes = earlier.into_iter().chain(probe).collect();
+            self.pending = Some(Box::new(Pending { ticket, probes, is_past, queued, is_urgent, ends_old_series }));
         }
     }
 
@@ -74,7 +81,8 @@ impl Visibility {
     pub(super) async fn wait(&mut self, shared: &Shared) {
         let Some(pending) = self.pending.as_deref() else { return };
         let deadline = pending.queued + MAX_WAIT;
-        let probe = pending.probe.clone();
+        let probes = pending.probes.clone();
+        let is_past = pending.is_past;
         let is_behind = || shared.output.is_behind() && !pending.ends_old_series;
         if !is_behind() && timeout_at(deadline, shared.output.stored(pending.ticket)).await.is_err() && !is_behind() {
             return;
@@ -88,10 +96,12 @@ impl Visibility {
             Some(recent) if !recent.is_divided => recent.journal.read_soon(),
             _ => {}
         }
-        if let Some(probe) = probe
-            && !self.look_for(probe, deadline, shared).await
-        {
-            return;
+        for probe in probes {
+            // The name of the metric alone would find the other results at once.
+            self.is_relabelled &= !is_past;
+            if !self.look_for(probe, deadline, shared).await {
+                return;
+            }
         }
         self.pending = None;
     }

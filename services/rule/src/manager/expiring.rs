@@ -68,7 +68,7 @@ impl Watched {
             ..pattern.clone()
         };
         let lacks_data = |cause: &Incomplete| {
-            AffectedResults::from_iter(affected(entry, &cause.missing_inputs).patterns().iter().map(as_sent))
+            AffectedResults::from_iter(affected(shared, entry, &cause.missing_inputs).patterns().iter().map(as_sent))
                 .affects(labels)
         };
         let is_of_silent_agent = |(sender, _): &(Pattern, i64)| {

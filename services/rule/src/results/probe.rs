@@ -20,6 +20,8 @@ const IDENTIFYING: [&str; 2] = [METRIC_NAME, "rule_group"];
 pub(crate) struct Probe {
     /// The labels that the new samples of one metric have in common, as they are stored.
     fresh: Option<Labels>,
+    /// The last series with a new sample, unless `fresh` selects only that. Earlier results for the same time can match `fresh` too.
+    last: Option<Labels>,
     /// A series that has a stale marker.
     stale: Option<Labels>,
     expected: f64,
@@ -59,8 +61,14 @@ impl Probe {
         });
         let expected = first.as_ref().map_or(0, |(_, count)| *count) + i32::from(stale.is_some());
         let fresh = first.map(|(common, _)| common);
+        let last = stored(false).next_back().filter(|last| Some(last) != fresh.as_ref());
         let t = samples.first()?.t;
-        (expected > 0).then(|| Self { fresh, stale, expected: expected.into(), t, created: Instant::now() })
+        (expected > 0).then(|| Self { fresh, last, stale, expected: expected.into(), t, created: Instant::now() })
+    }
+
+    /// Returns whether it looks for more than stale markers.
+    pub(crate) fn has_samples(&self) -> bool {
+        self.fresh.is_some()
     }
 
     /// Asks a query service. A remote write endpoint may change labels, so the metric name alone is tried after a while, or at once with `is_relabelled`.
@@ -80,7 +88,10 @@ impl Probe {
                 .fresh
                 .iter()
                 .map(|labels| selector(&labels.only(|name| !only_name || IDENTIFYING.contains(&name))));
-            let fresh = fresh.map(|selector| format!("timestamp({selector}) > {}", (self.t as f64 - 0.5) / 1_000.0));
+            let of_time = |selector: String| format!("timestamp({selector}) > {}", (self.t as f64 - 0.5) / 1_000.0);
+            let last = self.last.as_ref().filter(|_| !only_name && !is_late);
+            let condition = last.map(|labels| format!(" and on () {}", of_time(selector(labels)))).unwrap_or_default();
+            let fresh = fresh.map(|selector| of_time(selector) + &condition);
             let terms = fresh.chain(self.stale.iter().map(|labels| format!("absent({})", selector(labels))));
             let text = terms.map(|term| format!("(count({term}) or vector(0))")).collect::<Vec<_>>().join(" + ");
             let query = Query { ruler, ..Query::instant("probe", &text, self.t) };

@@ -6,7 +6,7 @@ use super::{History, any_of, progress_labels, progress_matchers};
 use crate::book::GroupEntry;
 use crate::client::{Failure, Query, selector_text};
 use crate::results::output::Output;
-use farview_model::{Labels, METRIC_NAME, Matcher};
+use farview_model::{Labels, METRIC_NAME, Matcher, TENANT_LABEL};
 use farview_rules::Sample;
 use std::collections::BTreeMap;
 
@@ -112,6 +112,15 @@ impl History {
         match &self.tenant_label.lock().names {
             Some((from, to)) => renamed(&own, to, from, &Labels::empty()),
             None => own,
+        }
+    }
+
+    /// Returns whether the destination may store a result with another value of one of its labels.
+    pub(crate) fn may_replace(&self, name: &str, value: &str) -> bool {
+        let added = self.added.get().or(self.saved_added.get());
+        match &self.tenant_label.lock().names {
+            Some((from, to)) if [from, to].iter().any(|one| *one == name) => from != to,
+            _ => added.map_or(name == TENANT_LABEL, |added| added.get(name).is_some_and(|own| own != value)),
         }
     }
 
