@@ -243,7 +243,7 @@ async fn an_alert_of_another_ruler_begins_on_refused_results() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_alert_gets_the_incident_of_an_outage_through_remote_write_although_that_replaces_labels() {
-    let run = async |flags: &[&str], relabel: serde_json::Value| {
+    let run = async |flags: &[&str], relabel: serde_json::Value, metric: &str| {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
         let (all, url) = start_all(dir, &["--no-farview.compaction"]).await;
@@ -257,8 +257,8 @@ async fn an_alert_gets_the_incident_of_an_outage_through_remote_write_although_t
         let endpoints = [all.grpc, target.grpc].map(|grpc| format!("--endpoint={grpc}"));
         let query = start(dir, "query", addresses(), &endpoints).await;
         let rules = "groups: [{name: a, rules: [
-            {record: 'job:failed', expr: 'sum without (instance) (last_over_time(failed[3s]))'}, {alert: Failed, expr: 'job:failed'}]}]";
-        let mut args = rule_arguments(dir, rules, &inbox);
+            {record: 'job:failed', expr: 'sum without (instance) (last_over_time(failed[3s]))'}, {alert: Failed, expr: 'METRIC'}]}]";
+        let mut args = rule_arguments(dir, &rules.replace("METRIC", metric), &inbox);
         let endpoint = json!({"url": format!("{target_url}/api/v1/receive"), "write_relabel_configs": relabel});
         args.extend([format!("--query={}", query.url()), format!("--data-dir={}/ruler", dir.display())]);
         args.push(format!("--remote-write.config={}", json!({"remote_write": [endpoint]})));
@@ -268,17 +268,19 @@ async fn an_alert_gets_the_incident_of_an_outage_through_remote_write_although_t
         let incident = now() + 3_000;
         let is_over = format!("{progress} > {}", incident / 1_000 + 6);
         query.until(&is_over, &[], "later evaluations", |answer| !answer.vector().is_empty()).await.unwrap();
+        let is_announced = |answer: &Answer| answer.warnings().concat().contains(&format!("__name__=\"{metric}\""));
+        query.until(metric, &[], "a warning about the results that wait", is_announced).await.unwrap();
         push_zeros(&url, &[("failed", "west")], vec![incident]).await;
         push_zeros(&url, &[("up", "west")], scrapes(end + 5_000, end + 9 * 60_000)).await;
         arrival(&inbox, "Failed", 0, Received::is_firing).await;
     };
+    let replace =
+        |label, from, to| json!([{"source_labels": [label], "regex": from, "target_label": label, "replacement": to}]);
     tokio::join!(
         // The last result of the gap is a stale marker.
-        run(&[], json!([])),
-        run(&["--receive.default-tenant-id=rules"], json!([])),
-        run(
-            &[],
-            json!([{"source_labels": ["cluster"], "regex": "(.+)", "target_label": "cluster", "replacement": "eu-$1"}])
-        ),
+        run(&[], json!([]), "job:failed"),
+        run(&["--receive.default-tenant-id=rules"], json!([]), "job:failed"),
+        run(&[], replace("cluster", "(.+)", "eu-$1"), "job:failed"),
+        run(&[], replace("__name__", "job:(.+)", "team:$1"), "team:failed"),
     );
 }

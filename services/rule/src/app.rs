@@ -205,9 +205,11 @@ impl farview_bootstrap::App for App {
         let metrics = process.registry.register(Metrics::register);
         let options = engine_options(&config)?;
         let mut destinations = Vec::new();
+        let mut relabelling = Vec::new();
         let mut tenants = 0;
         for endpoint in results.remote_write.parse::<RemoteWriteFile>()?.unwrap_or_default().remote_write {
             let (name, remote) = RemoteWrite::new(endpoint, external.clone()).context("--remote-write.config")?;
+            relabelling.push(remote.relabel.clone());
             tenants = remote.tenant_hash().wrapping_add(tenants);
             destinations.push((name, Destination::Remote(Box::new(remote))));
         }
@@ -299,6 +301,7 @@ impl farview_bootstrap::App for App {
             strategy: rules.strategy,
             label_names: external.iter().map(|(name, _)| name.to_owned()).collect(),
             common_labels,
+            relabelling,
         };
         let buffer = fit_memory("--farview.rule-buffer", results.buffer.get(), 25) as usize;
         let external_url = external_url(&config, &process)?;

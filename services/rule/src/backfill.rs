@@ -157,6 +157,7 @@ impl Backfill {
             parse: Options::all(),
             strategy: Strategy::Abort,
             label_names: Vec::new(),
+            relabelling: Vec::new(),
             common_labels: Default::default(),
         };
         let mut groups = Vec::new();

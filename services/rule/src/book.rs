@@ -5,7 +5,7 @@ mod earlier;
 use crate::client::selector_text;
 use crate::plan::{Circle, Split, Splitter, Subexpression};
 use earlier::without_same_time;
-use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher};
+use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher, RelabelConfig, TENANT_LABEL, relabel};
 use farview_promql::ast::Expr;
 use farview_promql::dependence::{KeptLabels, reaches};
 use farview_promql::parse::{Options, parse};
@@ -37,6 +37,25 @@ pub(crate) struct Defaults {
     pub(crate) label_names: Vec<String>,
     /// The labels that it has in common with its replicas.
     pub(crate) common_labels: Labels,
+    /// The `write_relabel_configs` of each endpoint of remote write.
+    pub(crate) relabelling: Vec<Vec<RelabelConfig>>,
+}
+
+impl Defaults {
+    /// Returns the value of [`RuleEntry::stored`].
+    fn stored_rule(&self, rule: &Arc<Rule>) -> Arc<Rule> {
+        if rule.alerting.is_some() || self.relabelling.is_empty() {
+            return Arc::clone(rule);
+        }
+        let own = Labels::from_pairs(&rule.labels).with(&Labels::from_pairs([(METRIC_NAME, &rule.name)]));
+        let own = self.common_labels.with(&own);
+        let sent = self.relabelling.iter().find_map(|rules| relabel(&own, rules)).unwrap_or(own);
+        let mut stored = Rule::clone(rule);
+        sent.metric_name().clone_into(&mut stored.name);
+        // A receiver replaces the tenant.
+        stored.labels.retain(|name, value| name != TENANT_LABEL && sent.get(name).unwrap_or_default() == value);
+        if stored == **rule { Arc::clone(rule) } else { Arc::new(stored) }
+    }
 }
 
 /// The evaluation times of a group, in ms. They do not depend on its file or on the member that evaluates it.
@@ -106,6 +125,8 @@ pub(crate) struct Selector {
 #[derive(Debug)]
 pub(crate) struct RuleEntry {
     pub(crate) rule: Arc<Rule>,
+    /// The rule with the name under which queries find its results, and with those labels that these certainly keep.
+    pub(crate) stored: Arc<Rule>,
     /// Its group in [`Book::groups`].
     pub(crate) group: usize,
     pub(crate) split: Option<Arc<Split>>,
@@ -205,6 +226,7 @@ impl Book {
             let first = book.rules.len();
             book.rules.extend(group.rules.iter().map(|rule| RuleEntry {
                 rule: Arc::clone(rule),
+                stored: defaults.stored_rule(rule),
                 group: book.groups.len(),
                 split: None,
                 producers: Vec::new(),
@@ -246,19 +268,20 @@ impl Book {
 
     /// Splits the expressions, and finds the producers of each rule.
     fn analyse(&mut self, defaults: &Defaults) {
-        let rules: Vec<Arc<Rule>> = self.rules.iter().map(|entry| Arc::clone(&entry.rule)).collect();
+        let written: Vec<Arc<Rule>> = self.rules.iter().map(|entry| Arc::clone(&entry.rule)).collect();
+        let rules: Vec<Arc<Rule>> = self.rules.iter().map(|entry| Arc::clone(&entry.stored)).collect();
         let mut recorders: HashMap<&str, Vec<usize>> = HashMap::new();
         for (at, rule) in rules.iter().enumerate().filter(|(_, rule)| rule.alerting.is_none()) {
             recorders.entry(&rule.name).or_default().push(at);
         }
-        let namesakes = namesakes(&rules);
+        let namesakes = namesakes(&written);
         let mut splitter = Splitter::default();
         for (at, entry) in self.rules.iter_mut().enumerate() {
             let Ok(expr) = parse(&entry.rule.expr, &defaults.parse) else { continue };
             let own = self.groups[entry.group].rules.clone();
             for (selector, reach) in reaches(&expr) {
                 let metric = farview_model::metric_of(&selector.matchers);
-                let result = if entry.rule.alerting.is_some() { ALERTS } else { &entry.rule.name };
+                let result = if entry.rule.alerting.is_some() { ALERTS } else { &entry.stored.name };
                 let longest =
                     self.inputs.entry((result.to_owned(), metric.unwrap_or_default().to_owned())).or_default();
                 *longest = reach.max(*longest);
@@ -435,6 +458,7 @@ pub(crate) mod tests {
             strategy: Strategy::Auto,
             label_names: vec!["ruler".to_owned()],
             common_labels: Labels::empty(),
+            relabelling: Vec::new(),
         };
         Book::new(farview_rules::parse_file(yaml, "test.yaml", &defaults.parse).unwrap(), &defaults)
     }

@@ -352,7 +352,7 @@ impl Manager {
             book: Arc::clone(&book),
         });
         let client = &self.shared.client;
-        let rule_names = book.rules.iter().map(|entry| &*entry.rule.name);
+        let rule_names = book.rules.iter().map(|entry| &*entry.stored.name);
         *client.written.lock() = written_names(&board).into_iter().chain(rule_names).map(str::to_owned).collect();
         // Query services have the previous announcement for some seconds.
         let loaded = before.book.rules.iter().chain(&book.rules);

@@ -34,7 +34,8 @@ pub(super) fn waiting_results(stream: &Stream, slots: Slots, now: i64) -> Vec<Se
     let describe = |mark: SeriesRef<'_>| {
         // Other series about the progress have a remark in parentheses.
         let name = mark.get("rule").filter(|name| !name.ends_with(')') && !mark.has_ended())?;
-        let metric = Labels::from_pairs([(METRIC_NAME, name)]);
+        // Relabelling may give the results another name.
+        let metric = Labels::from_pairs([(METRIC_NAME, mark.get(corrections::METRIC_LABEL).unwrap_or(name))]);
         let affected = mark.get("missing_labels").and_then(take_labels).unwrap_or_default().0;
         let labels = affected.with(stream.external()).with(&metric);
         // The mark does not tell the kind of its rule.

@@ -40,7 +40,7 @@ impl ListsMethod {
         let mut group = None;
         for (number, status) in board.own_groups().flat_map(|group| board.rules_of(group)) {
             let entry = &board.book.rules[number];
-            if entry.rule.alerting.is_none() && may_write(&entry.rule, matchers) {
+            if entry.rule.alerting.is_none() && may_write(&entry.stored, matchers) {
                 let status = status.lock();
                 let is_behind =
                     output.is_behind() || crate::group::refused::in_memory(output, entry, &status).is_some();
@@ -62,7 +62,7 @@ impl ListsMethod {
         let own = board.own_groups().flat_map(|group| board.book.groups[group].rules.clone());
         let is_wanted = |rule: &Rule| rule.alerting.is_none() && may_write(rule, matchers);
         let scope = |group| Scope::new(Arc::clone(&self.shared), Arc::clone(&board), group);
-        let wanted = own.filter(|number| is_wanted(&board.book.rules[*number].rule));
+        let wanted = own.filter(|number| is_wanted(&board.book.rules[*number].stored));
         let rules = Vec::from_iter(wanted.map(|number| (scope(board.book.rules[number].group), number)));
         rules.first()?;
         // The task goes on after the request, so that a later one finds its results.

@@ -25,7 +25,7 @@ fn sender((labels, writer): (Labels, Option<u32>), complete_until: i64, is_backl
 
 /// Returns the labels by which readers select the results of a rule.
 fn series_of(entry: &RuleEntry) -> Labels {
-    let name = &*entry.rule.name;
+    let name = &*entry.stored.name;
     match entry.rule.alerting {
         Some(_) => Labels::from_pairs([(METRIC_NAME, ALERTS), ("alertname", name)]),
         None => Labels::from_pairs([(METRIC_NAME, name)]),

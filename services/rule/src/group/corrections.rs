@@ -298,7 +298,7 @@ impl RuleRun {
             };
             entry.namesakes.iter().filter(may_have_written).eq([&number])
         };
-        let stored = stored_results(scope, &entry.rule.name, times).await?;
+        let stored = stored_results(scope, &entry.stored.name, times).await?;
         let answers = self.uncorrected_answers(scope, times).await?;
         let name = Labels::from_pairs([(METRIC_NAME, entry.rule.name.as_str())]);
         if let Some(answer) = answers.iter().flatten().find(|answer| !answer.samples.is_empty() && !added.is_empty()) {

@@ -13,7 +13,7 @@ use crate::status::Health;
 use crate::status::gaps::Gap;
 use farview_model::{Labels, TimeRange};
 use farview_rules::{AffectedResults, Rule, RuleState, Saved, Unknown};
-use farview_storeapi::corrections::{INTERVAL_LABEL, OFFSET_LABEL};
+use farview_storeapi::corrections::{INTERVAL_LABEL, METRIC_LABEL, OFFSET_LABEL};
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -278,9 +278,10 @@ impl RuleRun {
         });
         let timing = [(OFFSET_LABEL, group.query_offset), (INTERVAL_LABEL, group.schedule.interval)];
         let timing = timing.into_iter().filter(|(_, millis)| is_announced && *millis > 0);
-        let timing = Labels::from_pairs(timing.map(|(name, millis)| (name, millis.to_string())));
+        let metric = (entry.stored.name != *name).then(|| (METRIC_LABEL, entry.stored.name.clone()));
+        let details = Labels::from_pairs(timing.map(|(name, millis)| (name, millis.to_string())).chain(metric));
         let mut marks =
-            Vec::from_iter(behind.into_iter().chain(gaps).map(|(labels, time)| (labels.with(&timing), time)));
+            Vec::from_iter(behind.into_iter().chain(gaps).map(|(labels, time)| (labels.with(&details), time)));
         let names = self.state.alerts().filter_map(|alert| alert.labels.get("alertname"));
         let mut former_names: HashSet<_> = names.filter(|former| former != name).collect();
         // It has no gap for the alerts of a silent agent, and the next process may have renamed it.

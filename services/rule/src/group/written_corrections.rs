@@ -81,7 +81,7 @@ fn progress_labels(shared: &Shared, book: &Book, writer: &str, numbers: &[usize]
     });
     Labels::from_pairs([
         (METRIC_NAME, PROGRESS),
-        (METRIC_LABEL, if is_alert { ALERTS } else { &first.rule.name }),
+        (METRIC_LABEL, if is_alert { ALERTS } else { &first.stored.name }),
         ("alertname", if is_alert { &first.rule.name } else { "" }),
         (RULER_LABEL, &client.rules_id.load(Ordering::Relaxed).to_string()),
         (DERIVED_LABEL, if is_derived { "true" } else { "" }),

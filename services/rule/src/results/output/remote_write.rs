@@ -65,7 +65,7 @@ pub(crate) struct RemoteWrite {
     headers: HeaderMap,
     timeout: Duration,
     external: Labels,
-    relabel: Vec<RelabelConfig>,
+    pub(crate) relabel: Vec<RelabelConfig>,
     sends_histograms: bool,
     pub(super) max_samples: usize,
 }
