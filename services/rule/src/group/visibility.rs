@@ -59,7 +59,9 @@ impl Visibility {
         is_past: bool,
         is_urgent: bool,
     ) {
-        let is_trusted = self.seen_at.is_some_and(|time| time.elapsed() < TRUSTED_FOR);
+        let is_urgent = is_urgent || self.pending.as_ref().is_some_and(|before| before.is_urgent);
+        // A search that was interrupted has to go on, or its results would count as unseen.
+        let is_trusted = self.unseen.is_none() && self.seen_at.is_some_and(|time| time.elapsed() < TRUSTED_FOR);
         // The members of a journal tell when they have the samples. A probe would reach only one of the two owners of each series.
         let needs_probe = !is_trusted || is_urgent && shared.history.recent.is_none();
         let probe = needs_probe.then(|| Probe::of(&samples, &shared.output)).flatten();
@@ -68,7 +70,6 @@ impl Visibility {
         // During an outage, each evaluation would wait for the same markers again.
         let queued = waiting.map_or_else(Instant::now, |before| before.queued);
         if let Some(ticket) = shared.output.replace(samples, ended, is_past) {
-            let is_urgent = is_urgent || self.pending.as_ref().is_some_and(|before| before.is_urgent);
             let earlier = self.pending.take().into_iter().flat_map(|before| before.probes).find(Probe::has_samples);
             // A series is absent too while none of its samples has arrived.
             let earlier = earlier.filter(|_| probe.as_ref().is_some_and(|probe| !probe.has_samples()));
