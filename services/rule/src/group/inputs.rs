@@ -75,9 +75,7 @@ impl Inputs {
         if self.reads_results {
             unreached = Box::pin(scope.shared.history.unreached()).await;
             // They cannot be read when they are needed, because the destination fails then.
-            if !scope.shared.client.takes_attached() {
-                replica_labels = Box::pin(scope.shared.history.removed_labels(scope.group())).await;
-            }
+            replica_labels = Box::pin(scope.shared.history.removed_labels(scope.group())).await;
             if let Ok(added) = Box::pin(scope.shared.history.added_labels(scope.group())).await {
                 for results in [&self.examples, &self.samples] {
                     Box::pin(scope.shared.history.find_tenant_label(results, &scope.shared.output, &added)).await;

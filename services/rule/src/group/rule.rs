@@ -559,6 +559,7 @@ impl RuleRun {
     pub(super) fn queue(&mut self, scope: &Scope, t: i64, samples: Vec<Sample>, is_past: bool) {
         let entry = self.entry(scope);
         let group = scope.group();
+        scope.shared.report_renamed(entry, &samples);
         let ended = self.old_series.as_mut().map(|old| old.take(t - group.query_offset, group.schedule.interval));
         self.old_series.take_if(|old| old.markers.is_empty());
         if entry.is_read {

@@ -66,6 +66,25 @@ impl Shared {
         })
     }
 
+    /// Tells the log and the doctor if results of a recording rule are sent under another name than its [stored](RuleEntry::stored) one.
+    pub(super) fn report_renamed(&self, entry: &RuleEntry, samples: &[Sample]) {
+        if self.history.recent.is_some() || entry.rule.alerting.is_some() {
+            return;
+        }
+        let mut sent = samples.iter().filter_map(|sample| self.output.stored_labels(&sample.labels));
+        if sent.all(|labels| labels.metric_name() == entry.stored.name) {
+            return;
+        }
+        let text = format!(
+            "write_relabel_configs renames results of the rule {} by their labels, so rules and queries that read them do not notice \
+             when they are missing; rename them in the rule",
+            entry.rule.name
+        );
+        if self.history.notices.lock().insert(text.clone()) {
+            tracing::warn!("{text}");
+        }
+    }
+
     /// Returns the value of [`WRITER_LABEL`](farview_storeapi::corrections::WRITER_LABEL).
     pub(crate) fn writer(&self, book: &Book) -> String {
         let names = Labels::from_pairs(book.rules.iter().map(|entry| (&entry.rule.name, "1")));

@@ -52,10 +52,11 @@ impl History {
     }
 
     /// Returns the external labels that the query service takes for replica labels. Until a result shows them, these are the ones that
-    /// alerts lack too.
+    /// alerts lack too. They are also needed if the last query service has taken attached series, because the next one may not.
     pub(crate) async fn removed_labels(&self, group: &GroupEntry) -> Vec<String> {
         if self.removed.get().is_none()
             && self.stores_progress
+            && !self.client.takes_attached()
             && let Ok(Some(stored)) = self.stored_progress(group).await
         {
             let removed = self.external.iter().map(|(name, _)| name).filter(|name| stored.get(name).is_none());
