@@ -378,6 +378,10 @@ fn the_values_for_kube_prometheus_stack_fit_the_manifests_of_the_example() {
     let container = &query.containers()[0];
     assert_eq!(spec["thanos"]["image"], container["image"]);
     assert_eq!(spec["externalLabels"]["cluster"], query.environment(container, &manifests)["CLUSTER"]);
+    // A query service that starts during the restart of a Prometheus must find that replica too.
+    assert!(container["args"].to_string().contains("--endpoint=dns+sidecar."));
+    let service = manifests.kind("Service").find(|service| service["metadata"]["name"] == "sidecar").unwrap();
+    assert_eq!(service["spec"]["publishNotReadyAddresses"], true);
 }
 
 #[test]

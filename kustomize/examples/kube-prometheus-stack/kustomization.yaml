@@ -6,6 +6,7 @@ resources:
   - ../../base/query
   - ../../base/compact
   - cluster.yaml
+  - service.yaml
 components:
   - ../../components/objstore-s3
   - ../../components/monitors
@@ -17,4 +18,4 @@ patches:
     patch: |-
       - op: add
         path: /spec/template/spec/containers/0/args/-
-        value: --endpoint=dns+prometheus-kube-prometheus-thanos-discovery.$(NAMESPACE).svc.$(CLUSTER_DOMAIN).:10901
+        value: --endpoint=dns+sidecar.$(NAMESPACE).svc.$(CLUSTER_DOMAIN).:10901

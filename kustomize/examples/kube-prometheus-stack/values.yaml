@@ -1,6 +1,6 @@
 # helm upgrade --install prometheus prometheus-community/kube-prometheus-stack --namespace monitoring --values values.yaml
 prometheus:
-  # The headless Service of the sidecars.
+  # The Service and the ServiceMonitor for the metrics of the sidecars.
   thanosService: {enabled: true}
   thanosServiceMonitor: {enabled: true}
   prometheusSpec:
