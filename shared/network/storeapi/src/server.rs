@@ -169,8 +169,8 @@ impl UnaryService<thanos::LabelValuesRequest> for LabelValuesMethod {
     }
 }
 
-/// Combines the samples that receivers of Thanos and of Farview have of one series, unless the client takes their `sources`. The query service
-/// of Thanos would take them for replicas, and skip samples and stale markers.
+/// Combines the overlapping chunks that each have a share of the samples of a series, unless the client takes their `sources`. The query
+/// service of Thanos would skip samples and stale markers.
 async fn with_combined_shares(frame: Frame, sources: bool, range: TimeRange) -> Result<Frame, StoreError> {
     let mut series = match frame {
         Frame::Series(series) if !sources && series.iter().any(|one| has_shares(&one.chunks)) => series,

@@ -11,10 +11,12 @@ use super::order::{lists, shortest_interval};
 use super::steps::Steps;
 use crate::dedup::dedup;
 use crate::dedup::float_pair::{self, Replica};
-use crate::{AggrChunk, ChunkData, DedupFunc, Reading};
+use crate::{AggrChunk, ChunkData, DedupFunc, Reading, Source};
 use farview_model::{CounterResetHint, Samples, TimeRange};
 use farview_tsdb::{Chunk, ChunkError, Encoding};
+use smallvec::SmallVec;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// Merges overlapping chunks of raw samples from one source. `chunks` must be sorted by start time. Duplicate timestamps are dropped. Chunks that do not
 /// overlap are returned unchanged.
@@ -68,9 +70,8 @@ pub fn combine_replicas(chunks: &[AggrChunk], func: DedupFunc, range: TimeRange)
     Ok(Combined { chunks, may_have_two_servers: lists.iter().any(|list| list.may_have_two_servers) })
 }
 
-/// Returns whether raw chunks of a receiver of Thanos overlap those of another kind of source. Each may then have a share of the samples.
-/// `chunks` must be sorted by start time.
-pub fn has_shares(chunks: &[AggrChunk]) -> bool {
+/// Returns whether raw chunks of a receiver of Thanos overlap those of another kind of source.
+fn has_both_kinds(chunks: &[AggrChunk]) -> bool {
     let mut ends = [i64::MIN; 2];
     chunks.iter().filter(|chunk| !chunk.is_downsampled()).any(|chunk| {
         let kind = usize::from(chunk.source.as_ref().is_some_and(|source| source.is_of_thanos_receiver));
@@ -79,20 +80,59 @@ pub fn has_shares(chunks: &[AggrChunk]) -> bool {
     })
 }
 
-/// Combines the raw chunks of a series that [has shares](has_shares), for a reader that would take these for replicas. They stay as they are if
-/// they may be those of two servers.
+/// Returns the sources that have raw chunks which overlap, such as those of late samples.
+fn sources_with_overlaps(chunks: &[AggrChunk]) -> Vec<Arc<Source>> {
+    let mut ends = SmallVec::<[(&Arc<Source>, i64); 4]>::new();
+    let mut found: Vec<Arc<Source>> = Vec::new();
+    for chunk in chunks.iter().filter(|chunk| !chunk.is_downsampled()) {
+        let Some(source) = &chunk.source else { continue };
+        let Some((_, end)) = ends.iter_mut().find(|(other, _)| other.is_same(source)) else {
+            ends.push((source, chunk.maxt));
+            continue;
+        };
+        if chunk.mint <= *end && !found.iter().any(|other| other.is_same(source)) {
+            found.push(Arc::clone(source));
+        }
+        *end = chunk.maxt.max(*end);
+    }
+    found
+}
+
+/// Returns whether raw chunks overlap that may each have a share of the samples. These are the chunks of one source, or those of a receiver of
+/// Thanos and of another kind of source. `chunks` must be sorted by start time.
+pub fn has_shares(chunks: &[AggrChunk]) -> bool {
+    has_both_kinds(chunks) || !sources_with_overlaps(chunks).is_empty()
+}
+
+/// Combines the raw chunks of a series that [has shares](has_shares), for a reader that would skip them or take them for replicas. They stay as
+/// they are if they may be those of two servers.
 ///
 /// # Errors
 /// [`ChunkError`] if a chunk cannot be decoded.
 pub fn combine_shares(chunks: &mut Vec<AggrChunk>, range: TimeRange) -> Result<(), ChunkError> {
-    let raw = Vec::from_iter(chunks.iter().filter(|chunk| !chunk.is_downsampled()).cloned());
-    let combined = combine_replicas(&raw, DedupFunc::Fill, range)?;
+    if has_both_kinds(chunks) {
+        combine_some(chunks, range, |_| true)?;
+    }
+    for source in sources_with_overlaps(chunks) {
+        combine_some(chunks, range, |chunk| chunk.source.as_ref().is_some_and(|own| own.is_same(&source)))?;
+    }
+    Ok(())
+}
+
+fn combine_some(
+    chunks: &mut Vec<AggrChunk>,
+    range: TimeRange,
+    is_wanted: impl Fn(&AggrChunk) -> bool,
+) -> Result<(), ChunkError> {
+    let is_share = |chunk: &AggrChunk| !chunk.is_downsampled() && is_wanted(chunk);
+    let shares = Vec::from_iter(chunks.iter().filter(|chunk| is_share(chunk)).cloned());
+    let combined = combine_replicas(&shares, DedupFunc::Fill, range)?;
     let mut samples = Samples::default();
     for chunk in combined.chunks.iter().filter_map(AggrChunk::raw) {
         chunk.decode(range, &mut samples)?;
     }
     if !combined.may_have_two_servers && samples.runs_of_two_servers().next().is_none() {
-        chunks.retain(AggrChunk::is_downsampled);
+        chunks.retain(|chunk| !is_share(chunk));
         chunks.extend(combined.chunks);
         chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
     }

@@ -1215,6 +1215,23 @@ fn a_series_stays_ended_if_the_range_has_only_sparse_shares_of_a_pair() {
 }
 
 #[test]
+fn overlaps_of_one_source_are_combined_for_thanos_and_its_replica_stays() {
+    let chunk = |times: &[i64], replica: &str| {
+        let replica = Labels::from_pairs([("replica", replica)]);
+        let source = Some(Arc::new(Source { replica, is_of_thanos_receiver: true, ..Source::default() }));
+        let data = ChunkData::Raw(Chunk::encode_xor(times, &vec![1.0; times.len()]));
+        AggrChunk { mint: times[0], maxt: times[times.len() - 1], data, source }
+    };
+    let times = Vec::from_iter((0..40).map(|scrape| scrape * 30_000));
+    let (first, second): (Vec<_>, Vec<_>) = times.iter().partition(|time| *time % 90_000 == 0);
+    assert!(!has_shares(&[chunk(&times, "a"), chunk(&times, "b")]));
+    let mut chunks = vec![chunk(&first, "a"), chunk(&times, "b"), chunk(&second, "a")];
+    assert!(has_shares(&chunks));
+    combine_shares(&mut chunks, TimeRange::ALL).unwrap();
+    assert_eq!(Vec::from_iter(chunks.iter().map(|chunk| chunk.num_samples().unwrap())), [40, 40]);
+}
+
+#[test]
 fn shares_are_combined_for_thanos_unless_they_may_be_two_servers() {
     let chunk = |times: Vec<i64>, is_of_thanos_receiver: bool| {
         let replica = Labels::from_pairs(is_of_thanos_receiver.then_some(("receive_replica", "0")));
