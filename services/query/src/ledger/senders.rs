@@ -5,7 +5,7 @@ use farview_facts::ruler::PROBE_METRIC;
 use farview_model::time::unix_millis;
 use farview_model::{Labels, METRIC_NAME, TimeRange, metric_of};
 use farview_storeapi::lateness::{Lateness, Senders};
-use farview_storeapi::{Abandoned, MissingData, Notice, SenderInfo, notice};
+use farview_storeapi::{Abandoned, MissingData, Notice, Role, SenderInfo, notice};
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
@@ -14,7 +14,7 @@ impl Ledger {
     pub(super) fn observe_senders(&mut self, now: SystemTime) {
         let now = unix_millis(now);
         let all = self.present.values().flat_map(|(record, info)| self.unreplicated(record, &info.senders));
-        let receivers = self.present.values().filter(|(record, _)| record.role() == farview_storeapi::Role::Receive);
+        let receivers = self.present.values().filter(|(record, _)| record.role() == Role::Receive);
         let of_receivers = BTreeSet::from_iter(receivers.flat_map(|(_, info)| &info.senders).map(|info| &info.name));
         let (late, current): (Vec<_>, Vec<_>) = all.partition(|info| !info.late_backlogs.is_empty());
         self.late_backlogs = late.into_iter().cloned().collect();
@@ -22,7 +22,29 @@ impl Ledger {
         self.late_backlogs.dedup();
         let current = current.into_iter().filter(|_| !self.expect_for.is_zero());
         self.senders.observe(current, &of_receivers, &mut self.abandoned, now);
+        self.forget_senders_of_thanos();
         self.late_backlogs.extend(Vec::from_iter(self.returned_endpoints()));
+    }
+
+    /// Forgets the senders whose receivers have all gone back to Thanos. These announce no progress, so the senders would stay silent.
+    fn forget_senders_of_thanos(&mut self) {
+        let all = || self.present.values().map(|(_, info)| info);
+        let (own, of_thanos): (Vec<_>, Vec<_>) =
+            all().filter(|info| info.role() == Role::Receive).partition(|info| info.is_journal_member());
+        let may_have = |set: &Labels, sender: &Labels| sender.with(set) == set.with(sender);
+        let has_tenant = |set: &Labels, sender: &Labels| {
+            may_have(set, sender) && set.iter().any(|(name, _)| sender.get(name).is_some())
+        };
+        let has_gone_back = |name: &str, sender: &Labels| {
+            of_thanos.iter().flat_map(|info| &info.label_sets).any(|set| has_tenant(set, sender))
+                && !own.iter().flat_map(|info| &info.label_sets).any(|set| may_have(set, sender))
+                && all()
+                    .flat_map(|info| &info.senders)
+                    .all(|other| other.name != name || !other.late_backlogs.is_empty())
+        };
+        for name in self.senders.forget(has_gone_back) {
+            tracing::info!(name, "a sender is no longer expected, because only receivers of Thanos have its tenant");
+        }
     }
 
     /// Remembers the outstanding samples of a sender that the declaration with this ID gives up. See [`super::returns`].
@@ -53,7 +75,7 @@ impl Ledger {
 
     /// Adopts the senders of a sibling, if this service has receivers too.
     pub(super) fn learn_senders(&mut self, senders: &Senders) {
-        if self.records().any(|record| record.role() == farview_storeapi::Role::Receive) {
+        if self.records().any(|record| record.role() == Role::Receive) {
             self.senders.learn(senders, unix_millis(self.started));
         }
     }
@@ -171,6 +193,20 @@ mod tests {
         sibling.learn(&ledger.share(true, at(600)), at(600));
         assert!(is_missing(&mut sibling, 601, None));
         assert!(!is_missing(&mut ledger, 100 + 36 * 60, None));
+    }
+
+    #[test]
+    fn a_sender_is_not_missing_after_its_receivers_have_gone_back_to_thanos() {
+        for (tenant, is_expected) in [("own", false), ("other", true)] {
+            let mut ledger = ledger(0);
+            let labels = Labels::from_pairs([("cluster", "west"), ("tenant_id", "own")]);
+            announce(&mut ledger, 100, vec![SenderInfo { labels, ..west(100) }]);
+            let label_sets = vec![Labels::from_pairs([("receive_replica", "0"), ("tenant_id", tenant)])];
+            let info = EndpointInfo { component: "receive".to_owned(), label_sets, ..EndpointInfo::default() };
+            let members = vec![Member::up("r:1", Arc::new(info))];
+            ledger.observe(&[Name { name: "r:1".to_owned(), members, ..Name::default() }], at(105));
+            assert_eq!(!ledger.late_senders(&EndpointCriteria::ALL, at(105)).is_empty(), is_expected);
+        }
     }
 
     #[test]

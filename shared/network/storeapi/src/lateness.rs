@@ -311,6 +311,11 @@ impl Senders {
         }
     }
 
+    /// Forgets the senders whose name and labels `is_gone` accepts. Returns their names.
+    pub fn forget(&mut self, is_gone: impl Fn(&str, &Labels) -> bool) -> Vec<String> {
+        self.0.extract_if(.., |name, sender| is_gone(name, &sender.labels)).map(|(name, _)| name).collect()
+    }
+
     /// Returns whether a sender has this name.
     pub fn contains(&self, name: &str) -> bool {
         self.0.contains_key(name)
