@@ -40,6 +40,8 @@ struct State {
     /// The times of all known backlogs.
     known: Option<TimeRange>,
     news: Vec<News>,
+    /// The time up to which a rule has asked for the backlogs that count. It does not ask for these times again.
+    asked_until: i64,
     /// The time of the last probe with a complete answer.
     answered: i64,
     /// Whether some sender pushes scrapes steadily.
@@ -61,15 +63,15 @@ pub(crate) struct LateBacklogs {
 
 impl LateBacklogs {
     /// Records the times from the last scrape before some backlogs until the last arrival, unless they are known.
-    pub(super) fn add(&self, times: TimeRange, now: i64) {
+    pub(crate) fn add(&self, times: TimeRange, now: i64) {
         let mut state = self.state.lock();
         let all = state.known.map_or(times, |known| known.union(times));
         if state.known.replace(all) == Some(all) {
             return;
         }
         state.news.retain(|news| now - news.learned < MAX_AGE);
-        let mut new =
-            News { times, learned: now, due: times.maxt.saturating_add(QUIET_FOR).clamp(now, now + QUIET_FOR) };
+        let due = times.maxt.saturating_add(QUIET_FOR).max(state.asked_until + 1).clamp(now, now + QUIET_FOR);
+        let mut new = News { times, learned: now, due };
         if let Some(part) = state.news.pop_if(|last| last.due > now && now - last.learned < MAX_WAIT) {
             new = News { times: part.times.union(times), learned: part.learned, due: new.due.max(part.due) };
         }
@@ -79,7 +81,9 @@ impl LateBacklogs {
     /// Returns the times of the backlogs that count from one of the times `due` on, or have done so for a minute then.
     pub(crate) fn times(&self, due: TimeRange) -> Option<TimeRange> {
         let is_due = |news: &&News| due.contains(news.due) || due.contains(news.due + COMPLETE_AFTER);
-        self.state.lock().news.iter().filter(is_due).map(|news| news.times).reduce(TimeRange::union)
+        let mut state = self.state.lock();
+        state.asked_until = state.asked_until.max(due.maxt);
+        state.news.iter().filter(is_due).map(|news| news.times).reduce(TimeRange::union)
     }
 
     /// Returns whether a backlog is known that does not count yet.
@@ -187,5 +191,13 @@ mod tests {
         let is_reported = |time: &i64| backlogs.times(TimeRange::new(*time, *time + 999)).is_some();
         let reported = Vec::from_iter((0..200_000).step_by(1_000).filter(is_reported));
         assert_eq!(reported, [18_000, 78_000, 90_000, 100_000, 150_000, 160_000]);
+    }
+
+    #[test]
+    fn a_rule_gets_a_backlog_that_becomes_known_in_the_millisecond_in_which_it_has_asked() {
+        let backlogs = LateBacklogs::default();
+        assert_eq!(backlogs.times(TimeRange::new(0, 20_000)), None);
+        backlogs.add(TimeRange::new(1, 2), 20_000);
+        assert_eq!(backlogs.times(TimeRange::new(20_001, 21_000)), Some(TimeRange::new(1, 2)));
     }
 }

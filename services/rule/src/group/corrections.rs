@@ -18,7 +18,8 @@ use super::unanswered::{NOTICED_WITHIN, Rules};
 use crate::book::{Book, may_write};
 use crate::client::missing_input::{MissingInput, RESULTS};
 use crate::client::{Answer, Failure, Query, selector_text};
-use crate::clock::now;
+use crate::clock::{doubled, now};
+use crate::status::corrections::Waiting;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange, is_stale_nan};
 use farview_rules::{AffectedResults, Sample};
 use farview_storeapi::SenderInfo;
@@ -30,8 +31,8 @@ use tokio::time::timeout;
 const ONE_EVALUATION: i64 = 1_000;
 /// Time from the arrival of a backlog until rules read its corrections, in ms.
 const CORRECTED_WITHIN: i64 = 2 * 60_000;
-/// Time until the next attempt after one that has lacked data, in ms.
-const RETRY_AFTER: i64 = 30_000;
+/// The first and the longest time until the next attempt after one that has lacked data, in ms. Another ruler often needs only seconds.
+const RETRY_DELAYS: (i64, i64) = (1_000, 30_000);
 /// The share by which a sum can change with the order of its terms.
 const ROUNDING: f64 = 1e-9;
 
@@ -254,10 +255,10 @@ impl RuleRun {
 
     /// Corrects the results of a recording rule for these times. Returns the same as [`correct_rules`].
     async fn correct(&mut self, scope: &Scope, mut times: &[i64]) -> Option<Vec<MissingInput>> {
-        if let Some((missing_inputs, _)) =
-            self.status.lock().corrections.waiting.clone().filter(|(_, next)| *next > now())
-        {
-            return Some(missing_inputs);
+        let waiting = self.status.lock().corrections.waiting.clone();
+        let delay = waiting.as_ref().map_or(RETRY_DELAYS.0, |last| doubled(last.delay, RETRY_DELAYS.1));
+        if let Some(last) = waiting.filter(|last| last.since + last.delay > now()) {
+            return Some(last.missing_inputs);
         }
         let mut missing_inputs = Vec::new();
         let mut expected = self.status.lock().corrections.unchecked;
@@ -278,8 +279,8 @@ impl RuleRun {
             }
             times = &times[count..];
         }
-        let next = now() + RETRY_AFTER;
-        self.status.lock().corrections.waiting = (!missing_inputs.is_empty()).then(|| (missing_inputs.clone(), next));
+        let waiting = || Waiting { missing_inputs: missing_inputs.clone(), since: now(), delay };
+        self.status.lock().corrections.waiting = (!missing_inputs.is_empty()).then(waiting);
         Some(missing_inputs)
     }
 

@@ -34,8 +34,16 @@ pub(crate) struct Corrections {
     pub(crate) unchecked: Option<TimeRange>,
     /// Number of attempts in a row that were interrupted. Each one halves the number of times that are computed at once.
     pub(crate) interruptions: u32,
-    /// The data that the last attempt has lacked, and the time of the next one.
-    pub(crate) waiting: Option<(Vec<MissingInput>, i64)>,
+    pub(crate) waiting: Option<Waiting>,
+}
+
+/// The last attempt to compute corrections, if it has lacked data.
+#[derive(Debug, Clone)]
+pub(crate) struct Waiting {
+    pub(crate) missing_inputs: Vec<MissingInput>,
+    /// The time of its end, and the time from then until the next attempt. In ms.
+    pub(crate) since: i64,
+    pub(crate) delay: i64,
 }
 
 fn is_same_value(a: &Sample, b: &Sample) -> bool {
