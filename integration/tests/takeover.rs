@@ -435,17 +435,50 @@ async fn the_access_file_of_a_receiver_protects_its_statistics_and_flushes() {
 
 /// Returns a volume whose log has 300 samples of `logged` before a time. Thanos writes its log with the code of Prometheus.
 pub(crate) async fn volume_with_log(dir: &std::path::Path, time: i64) -> std::path::PathBuf {
-    let mut thanos = Prometheus::builder().version(Version::Three).arg(RECEIVER).start().await.unwrap();
     let logged = Scrapes::from([(
         Labels::from_pairs([("__name__", "logged")]),
         (0..300).map(|n| (time - 300 + n, 1.0)).collect(),
     )]);
-    scrapes::push(&thanos.url(), &logged, TimeRange::new(time - 300, time)).await.unwrap();
+    volume_with(dir, &logged, TimeRange::new(time - 300, time)).await
+}
+
+/// Returns a volume whose log has the samples of these times.
+async fn volume_with(dir: &std::path::Path, logged: &Scrapes, times: TimeRange) -> std::path::PathBuf {
+    let mut thanos = Prometheus::builder().version(Version::Three).arg(RECEIVER).start().await.unwrap();
+    scrapes::push(&thanos.url(), logged, times).await.unwrap();
     thanos.kill().await.unwrap();
     let volume = dir.join("volume");
     std::fs::create_dir_all(&volume).unwrap();
     std::fs::rename(thanos.dir().join("data"), volume.join("default-tenant")).unwrap();
     volume
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sender_that_was_steady_at_thanos_is_missed_right_after_the_move() {
+    const MINUTE: i64 = 60_000;
+    let dir = tempfile::tempdir().unwrap();
+    let moved = now() - 4 * MINUTE;
+    let scraped = |times: TimeRange, cluster: &str| {
+        let labels = Labels::from_pairs([("__name__", "up"), ("cluster", cluster), ("job", "node")]);
+        (labels, (times.mint..times.maxt).step_by(15_000).map(|time| (time, 1.0)).collect())
+    };
+    let before = |minutes: i64| TimeRange::new(moved - minutes * MINUTE, moved);
+    let at_thanos = Scrapes::from([scraped(before(20), "west"), scraped(before(2), "batch")]);
+    let volume = volume_with(dir.path(), &at_thanos, before(20)).await;
+    let address = free().unwrap();
+    let flags = [
+        format!("--objstore.config={}", folder_bucket(&dir.path().join("bucket"))),
+        format!("--tsdb.path={}", volume.display()),
+        format!("--remote-write.address={address}"),
+        "--label=replica=\"receive-0\"".to_owned(),
+    ];
+    let receiver = start(dir.path(), "receive", &flags).await;
+    let after = Vec::from_iter((moved..moved + MINUTE).step_by(15_000));
+    crate::rule::push_zeros(&format!("http://{address}"), &[("up", "west"), ("up", "batch")], after).await;
+    let query = start(dir.path(), "query", &[format!("--endpoint={}", receiver.grpc)]).await;
+    let misses_west = |answer: &Answer| answer.warnings().concat().contains("sender west@");
+    let answer = query.until("up", &[], "a warning about the sender", misses_west).await.unwrap();
+    assert!(!answer.warnings().concat().contains("sender batch@"), "{answer:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

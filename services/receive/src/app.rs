@@ -32,11 +32,13 @@ use farview_proto::thanos::metadata_server::MetadataServer;
 use farview_proto::thanos::status_server::StatusServer;
 use farview_siblings::Siblings;
 use farview_storeapi::federated::FederatedServer;
-use farview_storeapi::{AnswerLimits, Notice};
+use farview_storeapi::{AnswerLimits, Inherited, Notice};
 use farview_telemetry::Latch;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// A receiver whose listeners are bound but that does not serve yet.
 pub struct App {
@@ -155,6 +157,22 @@ async fn watch(receiver: Arc<Receiver>, labels: CommonLabels) {
         };
         let _ = tokio::task::spawn_blocking(round).await;
     }
+}
+
+/// Reads the senders from the volume of Thanos in `folder`, when its logs are in blocks. Does not return.
+async fn read_senders_of_thanos(receiver: Arc<Receiver>, mut volume: watch::Receiver<Inherited>, folder: PathBuf) {
+    drop(volume.wait_for(|volume| !volume.last_times.is_empty()).await);
+    let read = move || {
+        let tenants = &receiver.rules.tenants;
+        let with_new_labels = |(tsdb, _): (PathBuf, _)| {
+            let labels = tenants.external_labels(tsdb.file_name()?.to_str()?).ok()?;
+            Some((tsdb, labels))
+        };
+        let tsdbs = Vec::from_iter(tenants.tsdbs(&folder).into_iter().filter_map(with_new_labels));
+        receiver.deliveries.read_volume(&tsdbs, receiver.journal.now());
+    };
+    drop(tokio::task::spawn_blocking(read).await);
+    std::future::pending::<()>().await;
 }
 
 /// Stores the late backlogs and the [divided times](ThanosPeers). Reads those of the other members whenever this one gets other slots. Does
@@ -333,6 +351,13 @@ impl farview_bootstrap::App for App {
             Ok(())
         });
 
+        if let Some(volume) = membership.inherited.clone() {
+            let reading = read_senders_of_thanos(Arc::clone(&receiver), volume, config.journal.path.clone());
+            process.tasks.spawn("senders of Thanos", move |stop| async move {
+                stop.run_until_cancelled(reading).await;
+                Ok(())
+            });
+        }
         if let Some(folder) = membership.folder.clone() {
             let storing = store_findings(Arc::clone(&receiver), folder);
             process.tasks.spawn("findings", move |stop| async move {

@@ -17,6 +17,7 @@
 mod clocks;
 mod counterparts;
 mod gaps;
+mod inherited;
 mod late;
 mod origins;
 mod outage;
@@ -129,6 +130,8 @@ pub(crate) struct Deliveries {
     silent_labels: Mutex<BTreeMap<String, SilentLabels>>,
     pub(crate) late: LateBacklogs,
     clocks: Mutex<FastClocks>,
+    /// For each sender, the times of its last scrapes without a break that the volume of Thanos has.
+    at_thanos: Mutex<BTreeMap<Labels, TimeRange>>,
     /// The result of the last round, and the slots that it has read.
     announced: Mutex<(Vec<SenderInfo>, Slots)>,
 }
@@ -218,7 +221,7 @@ impl Deliveries {
         let describe = |(labels, shard): &Key, all| match shard == PROBES && scraping.contains(labels) {
             // They count as ended, because their job may be removed without stale markers.
             true => SenderInfo { last_end: Some(now + MIN_PAUSE), ..SenderInfo::default() },
-            false => scrapes::describe(all, now),
+            false => scrapes::describe(all, |last| self.first_scrape_at_thanos(labels, last), now),
         };
         let senders = targets.iter().take(MAX_SENDERS).map(|(key, all)| (key.clone(), named(key, describe(key, all))));
         let mut senders = BTreeMap::from_iter(senders);

@@ -97,7 +97,8 @@ fn next_scrape(going: &[Target<'_>], intervals: &BTreeMap<&str, i64>, last_scrap
     Some((next + SCRAPE_TIMEOUT).min(last_scrape + intervals.values().min()?))
 }
 
-pub(super) fn describe(all: &[Target<'_>], now: i64) -> SenderInfo {
+/// Describes a sender by its targets. For the time of its last scrape, `began_at_thanos` returns that of its first one before a move. In ms.
+pub(super) fn describe(all: &[Target<'_>], began_at_thanos: impl Fn(i64) -> Option<i64>, now: i64) -> SenderInfo {
     let (ended, mut going): (Vec<Target<'_>>, Vec<_>) = all.iter().partition(|target| target.series.has_ended());
     // A stray sample from the future must not hide that the scrapes have stopped.
     let is_single = |target: &Target<'_>| target.first() == target.last();
@@ -128,6 +129,7 @@ pub(super) fn describe(all: &[Target<'_>], now: i64) -> SenderInfo {
     let predecessor = earlier.min_by_key(|target| target.first()).and_then(Rhythm::of);
     info.is_steady = rhythms.values().chain(&predecessor).chain(&running).any(|one| one.is_steady);
     info.is_steady = info.is_steady || !rhythms.is_empty() && oldest.into_iter().any(was_steady);
+    info.is_steady |= began_at_thanos(last_scrape).is_some_and(|first| last_scrape - first >= STEADY_AFTER);
     info.backlog_after = stuck_at.filter(|_| info.is_steady);
     let intervals = BTreeMap::from_iter(rhythms.iter().filter_map(|(job, one)| Some((*job, one.interval?))));
     info.interval = intervals.values().copied().min().unwrap_or(0);

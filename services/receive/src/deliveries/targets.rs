@@ -11,7 +11,7 @@ use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange, is_
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-const OF_SCRAPES: [&str; 5] = [
+pub(super) const OF_SCRAPES: [&str; 5] = [
     "up",
     "scrape_duration_seconds",
     "scrape_samples_scraped",
