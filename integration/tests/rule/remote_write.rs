@@ -215,19 +215,6 @@ async fn the_doctor_reports_that_relabelling_drops_the_progress() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_doctor_reports_that_relabelling_renames_results_by_their_labels() {
-    let relabel = json!([{"source_labels": ["__name__", "kind"], "regex": "own;a", "target_label": "__name__", "replacement": "other"}]);
-    let setup = Setup::start(relabel).await;
-    let rules = r#"groups: [{name: b, rules: [{record: own, expr: 'label_replace(vector(1), "kind", "a", "", "")'}]}]"#;
-    std::fs::write(setup.dir.path().join("second.rules"), rules).unwrap();
-    let is_reported = async || {
-        let findings = setup.query.get("/api/v1/doctor", &[("max_age", "0s")]).await.unwrap().json.to_string();
-        findings.contains("renames results of the rule own")
-    };
-    until("the doctor reports it", is_reported).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn an_alert_without_data_survives_a_restart_without_disk_and_destination() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path();

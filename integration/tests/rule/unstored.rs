@@ -284,3 +284,50 @@ async fn an_alert_gets_the_incident_of_an_outage_through_remote_write_although_t
         run(&[], replace("__name__", "job:(.+)", "team:$1"), "team:failed"),
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn alerts_get_the_incident_of_an_outage_although_remote_write_renames_results_by_their_labels() {
+    let run = async |is_name_known: bool| {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let (all, url) = start_all(dir, &["--no-farview.compaction"]).await;
+        let end = (now() - 120_000) / 5_000 * 5_000;
+        push_zeros(&url, &[("up", "west")], scrapes(end - 20 * 60_000, end)).await;
+        if is_name_known {
+            push_zeros(&url, &[("failed", "east")], scrapes(end, end + 9 * 60_000)).await;
+        }
+        all.until("up", &[], "a warning about the sender", |answer| !answer.warnings().is_empty()).await.unwrap();
+        let inbox = Inbox::start(None).await.unwrap();
+        let ruler = async |name: &str, rules: &str| {
+            let dir = dir.join(name);
+            std::fs::create_dir(&dir).unwrap();
+            let alert = format!("{{alert: Failed_{name}, expr: 'failures{{cluster=\"west\"}}'}}");
+            let mut args =
+                rule_arguments(&dir, &format!("groups: [{{name: {name}, rules: [{rules}{alert}]}}]"), &inbox);
+            let relabel = json!([{"source_labels": ["__name__", "cluster"], "regex": "job:failed;.+",
+                "target_label": "__name__", "replacement": "failures"}]);
+            let endpoint = json!({"url": format!("{url}/api/v1/receive"), "write_relabel_configs": relabel});
+            args.extend([format!("--query={}", all.url()), format!("--data-dir={}/ruler", dir.display())]);
+            args.push(format!("--remote-write.config={}", json!({"remote_write": [endpoint]})));
+            args.push(format!("--label=ruler=\"{name}\""));
+            start(&dir, "rule", addresses(), &args).await
+        };
+        let record = "{record: 'job:failed', expr: 'sum without (instance) (last_over_time(failed[6s]))'}, ";
+        let _rulers = [ruler("records", record).await, ruler("other", "").await];
+        let progress = "farview_rule_evaluated_timestamp_seconds{rule=''}";
+        all.until(progress, &[], "evaluations", |answer| answer.vector().len() == 2).await.unwrap();
+        let incident = now() + 3_000;
+        let is_over = format!("{progress} > {}", incident / 1_000 + 9);
+        all.until(&is_over, &[], "later evaluations", |answer| answer.vector().len() == 2).await.unwrap();
+        if is_name_known {
+            let is_announced = |answer: &Answer| answer.warnings().concat().contains("__name__=\"failures\"");
+            all.until("failures", &[], "a warning about the results that wait", is_announced).await.unwrap();
+        }
+        push_zeros(&url, &[("failed", "west")], vec![incident]).await;
+        push_zeros(&url, &[("up", "west")], scrapes(end + 5_000, end + 9 * 60_000)).await;
+        for name in ["records", "other"] {
+            arrival(&inbox, &format!("Failed_{name}"), 0, Received::is_firing).await;
+        }
+    };
+    tokio::join!(run(true), run(false));
+}

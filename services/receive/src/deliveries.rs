@@ -267,7 +267,7 @@ impl Deliveries {
         let metrics = rulers::recorded_metrics(stream, slots, now);
         // Query services recognise the other metrics by their names.
         let unusual = metrics.iter().filter(|info| info.reach.is_none() || !info.labels.metric_name().contains(':'));
-        unusual.chain(&rulers::early_results(stream, slots)).for_each(|entry| self.late.adopt(entry, now));
+        unusual.chain(&rulers::wrong_results(stream, slots)).for_each(|entry| self.late.adopt(entry, now));
         [waiting, rulers::heartbeats(stream, slots), metrics].concat()
     }
 
@@ -490,6 +490,7 @@ pub(crate) fn is_rule_result(name: &str) -> bool {
             "farview_rule_correct",
             "farview_rule_early_",
             "farview_rule_heartbeat",
+            "farview_rule_renamed_",
         ]
         .iter()
         .any(|prefix| name.starts_with(prefix))

@@ -127,6 +127,8 @@ pub(crate) struct RuleEntry {
     pub(crate) rule: Arc<Rule>,
     /// The rule with the name under which queries find its results, and with those labels that these certainly keep.
     pub(crate) stored: Arc<Rule>,
+    /// Whether relabelling may give some of its results further names, which depend on their labels.
+    pub(crate) may_be_renamed: bool,
     /// Its group in [`Book::groups`].
     pub(crate) group: usize,
     pub(crate) split: Option<Arc<Split>>,
@@ -158,6 +160,11 @@ pub(crate) struct RuleEntry {
 }
 
 impl RuleEntry {
+    /// Returns the metric of its results, before any relabelling.
+    pub(crate) fn metric(&self) -> &str {
+        if self.rule.alerting.is_some() { ALERTS } else { &self.rule.name }
+    }
+
     /// Returns whether it is an alerting rule that may read its own series, directly or through other rules.
     pub(crate) fn has_feedback(&self) -> bool {
         self.rule.alerting.is_some() && self.is_read && !(self.producers.is_empty() && self.followers.is_empty())
@@ -221,12 +228,14 @@ impl Book {
     pub(crate) fn new(groups: Vec<Group>, defaults: &Defaults) -> Self {
         let mut book = Self::default();
         let mut namesakes = HashMap::new();
+        let may_rename = defaults.relabelling.iter().flatten().any(RelabelConfig::may_rename);
         for group in groups {
             let number = *namesakes.entry(group.name.clone()).and_modify(|count| *count += 1).or_insert(1);
             let first = book.rules.len();
             book.rules.extend(group.rules.iter().map(|rule| RuleEntry {
                 rule: Arc::clone(rule),
                 stored: defaults.stored_rule(rule),
+                may_be_renamed: may_rename && rule.alerting.is_none(),
                 group: book.groups.len(),
                 split: None,
                 producers: Vec::new(),

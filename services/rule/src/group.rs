@@ -32,6 +32,7 @@ mod overlap;
 mod overload;
 mod rebuild;
 pub(crate) mod refused;
+mod renamed;
 mod resume;
 mod rule;
 mod scope;

@@ -13,6 +13,7 @@ use farview_facts::Problem;
 use farview_model::time::rfc3339_seconds;
 use farview_rules::Alert;
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The beginning of the error of a rule whose data are incomplete. The web UI looks for it.
@@ -87,6 +88,8 @@ pub(crate) struct RuleStatus {
     pub(crate) visible: Visible,
     pub(crate) kept: Kept,
     pub(crate) corrections: Corrections,
+    /// The further names that relabelling has given to its results.
+    pub(crate) other_names: BTreeSet<String>,
     /// Whether it has yet to rebuild a past that is not stored, or cannot be read.
     pub(crate) is_rebuilding: bool,
     /// The pending and firing alerts.

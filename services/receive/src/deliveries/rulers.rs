@@ -109,17 +109,22 @@ pub(super) fn heartbeats(stream: &Stream, slots: Slots) -> Vec<SenderInfo> {
     all.into_values().collect()
 }
 
-/// Returns the entries of [`SenderInfo::EARLY_RESULTS`].
-pub(super) fn early_results(stream: &Stream, slots: Slots) -> Vec<SenderInfo> {
+/// Returns the entries of [`SenderInfo::EARLY_RESULTS`] and [`SenderInfo::RENAMED_RESULTS`].
+pub(super) fn wrong_results(stream: &Stream, slots: Slots) -> Vec<SenderInfo> {
     let describe = |mark: SeriesRef<'_>| {
         let [sender, from, until] = corrections::EARLY_LABELS.map(|name| mark.get(name));
         let times = TimeRange::new(from?.parse().ok()?, until?.parse().ok()?);
         let labels = take_labels(sender?)?.0.with(stream.external());
-        (0 <= times.mint && times.mint < times.maxt && times.maxt < mark.range().maxt.saturating_add(MAX_AGE))
-            .then(|| SenderInfo::of_early_results(labels, times))
+        (0 <= times.mint && times.mint < times.maxt && times.maxt < mark.range().maxt.saturating_add(MAX_AGE)).then(
+            || match mark.metric_name() {
+                corrections::RENAMED_RESULTS => SenderInfo::of_renamed_results(times),
+                _ => SenderInfo::of_early_results(labels, times),
+            },
+        )
     };
-    let marks = stream.select(&[Matcher::equal(METRIC_NAME, corrections::EARLY_RESULTS)], TimeRange::ALL, slots);
-    marks.iter().filter_map(describe).collect()
+    let select = |metric| stream.select(&[Matcher::equal(METRIC_NAME, metric)], TimeRange::ALL, slots);
+    let marks = [corrections::EARLY_RESULTS, corrections::RENAMED_RESULTS].map(select);
+    marks.iter().flat_map(|all| all.iter()).filter_map(describe).collect()
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use crate::group::{Scope, Shared, correct_for_others};
 use crate::status::Board;
 use crate::status::kept::as_series;
 use farview_bootstrap::JsonMethod;
-use farview_model::{Labels, Matcher, TimeRange};
-use farview_rules::{Rule, Sample};
+use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
+use farview_rules::Sample;
 use farview_storeapi::attached;
 use farview_storeapi::federated::WithWarnings;
 use farview_storeapi::lists::{self, ListRequest};
@@ -40,7 +40,7 @@ impl ListsMethod {
         let mut group = None;
         for (number, status) in board.own_groups().flat_map(|group| board.rules_of(group)) {
             let entry = &board.book.rules[number];
-            if entry.rule.alerting.is_none() && may_write(&entry.stored, matchers) {
+            if may_record(&board, number, matchers) {
                 let status = status.lock();
                 let is_behind =
                     output.is_behind() || crate::group::refused::in_memory(output, entry, &status).is_some();
@@ -60,9 +60,8 @@ impl ListsMethod {
     async fn corrected_results(&self, matchers: &[Matcher], times: TimeRange) -> Option<Value> {
         let board = Arc::clone(&self.board.borrow());
         let own = board.own_groups().flat_map(|group| board.book.groups[group].rules.clone());
-        let is_wanted = |rule: &Rule| rule.alerting.is_none() && may_write(rule, matchers);
         let scope = |group| Scope::new(Arc::clone(&self.shared), Arc::clone(&board), group);
-        let wanted = own.filter(|number| is_wanted(&board.book.rules[*number].stored));
+        let wanted = own.filter(|number| may_record(&board, *number, matchers));
         let rules = Vec::from_iter(wanted.map(|number| (scope(board.book.rules[number].group), number)));
         rules.first()?;
         // The task goes on after the request, so that a later one finds its results.
@@ -72,6 +71,14 @@ impl ListsMethod {
         };
         encode(&samples, matchers, |labels| Some(labels.clone())).map(Value::String)
     }
+}
+
+/// Returns whether the rule `number` may record series that match.
+fn may_record(board: &Board, number: usize, matchers: &[Matcher]) -> bool {
+    let rule = &board.book.rules[number].stored;
+    let has_name = |name: &String| matchers.iter().all(|one| one.name() != METRIC_NAME || one.matches(name));
+    let is_renamed = || board.rules[number].iter().any(|status| status.lock().other_names.iter().any(has_name));
+    rule.alerting.is_none() && (may_write(rule, matchers) || is_renamed())
 }
 
 /// Returns the matching series in the format of a list entry, if there are any.

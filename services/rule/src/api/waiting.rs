@@ -55,6 +55,8 @@ pub(super) fn results(board: &Board, external: &Labels, shared: &Shared) -> Vec<
         let group = &board.book.groups[entry.group];
         let own = series_of(entry);
         let status = status.lock();
+        let names =
+            || status.other_names.iter().map(|name| Labels::from_pairs([(METRIC_NAME, name)])).chain([own.clone()]);
         // A ruler that has taken over a group knows at once that it has missed times.
         let is_starting = matches!(status.health, Health::Unknown);
         let patience = if is_starting { group.schedule.interval.min(WAITING_AFTER) } else { WAITING_AFTER };
@@ -62,14 +64,17 @@ pub(super) fn results(board: &Board, external: &Labels, shared: &Shared) -> Vec<
             refused::unstored_from(output, entry, &status, i64::MIN).filter(|_| entry.rule.alerting.is_none())
         {
             // As an info, it lets other rulers fetch the kept results, and strict queries go on.
-            let (until, _) = all.entry((own.clone(), Some(entry.writer))).or_insert((i64::MAX, true));
-            *until = (first - 1).min(*until);
+            for series in names() {
+                let (until, _) = all.entry((series, Some(entry.writer))).or_insert((i64::MAX, true));
+                *until = (first - 1).min(*until);
+            }
         }
         let mut add = |labels: Labels, first: i64| {
-            let labels = labels.with(&own);
-            let (until, is_new) = all.entry((labels, Some(entry.writer))).or_insert((i64::MAX, true));
-            *until = (first - group.query_offset - 1).min(*until);
-            *is_new &= now() - first < patience;
+            for series in names() {
+                let (until, is_new) = all.entry((labels.with(&series), Some(entry.writer))).or_insert((i64::MAX, true));
+                *until = (first - group.query_offset - 1).min(*until);
+                *is_new &= now() - first < patience;
+            }
         };
         if let Some(since) = output.unsent_since(&own) {
             // A rare evaluation may have ended long before.

@@ -13,7 +13,7 @@ use super::corrections::correct_results;
 use super::inputs;
 use super::rule::RuleRun;
 use super::scope::Scope;
-use super::written_corrections::{write_changes, write_early_results};
+use super::written_corrections::{write_changes, write_wrong_times};
 use crate::clock::now;
 use farview_model::TimeRange;
 use farview_rules::Pattern;
@@ -51,7 +51,7 @@ impl RuleRun {
             let entry = Abandoned::of_early_results(&sender.labels, wrong);
             let text = notice::late_backlog(&entry.address, wrong, wrong.maxt).text;
             tracing::warn!(group = group.id, rule = self.state.rule().name, source = &*sender.source, "{text}");
-            write_early_results(&scope.shared, &entry);
+            write_wrong_times(&scope.shared, &entry);
             scope.shared.abandoned.add([entry], now());
         }
     }

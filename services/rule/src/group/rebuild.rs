@@ -95,7 +95,7 @@ impl RuleRun {
                     .output
                     .refusals
                     .lock()
-                    .add(refused::metric(entry), Refusal { times, at: now(), is_at_limit: true });
+                    .add(entry.metric(), Refusal { times, at: now(), is_at_limit: true });
             }
             self.rebuild_times(first, last, Vec::new(), true);
         }

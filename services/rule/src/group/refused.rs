@@ -9,23 +9,17 @@ use crate::book::RuleEntry;
 use crate::clock::now;
 use crate::results::output::{Output, Refusal};
 use crate::status::RuleStatus;
-use farview_rules::ALERTS;
 
 /// Time after a refusal for which results stay in memory although they were sent again, in ms. They may be refused again.
 pub(super) const KEPT_FOR: i64 = 15 * 60_000;
 
-/// Returns the metric that readers of a rule select.
-pub(super) fn metric(entry: &RuleEntry) -> &str {
-    if entry.rule.alerting.is_some() { ALERTS } else { &entry.rule.name }
-}
-
 /// Returns the refusals for which a rule keeps its results in memory.
 pub(crate) fn in_memory(output: &Output, entry: &RuleEntry, status: &RuleStatus) -> Option<Refusal> {
-    output.refusals.lock().after(metric(entry), status.visible.repeated_until.min(now() - KEPT_FOR))
+    output.refusals.lock().after(entry.metric(), status.visible.repeated_until.min(now() - KEPT_FOR))
 }
 
 /// Returns the time of the first sample from the time `from` on that was refused at a limit, and has not been sent again. Both are in ms.
 pub(crate) fn unstored_from(output: &Output, entry: &RuleEntry, status: &RuleStatus, from: i64) -> Option<i64> {
-    let refusal = output.refusals.lock().after(metric(entry), status.visible.repeated_until);
+    let refusal = output.refusals.lock().after(entry.metric(), status.visible.repeated_until);
     refusal.filter(|one| one.is_at_limit && one.times.maxt >= from).map(|one| one.times.mint.max(from))
 }

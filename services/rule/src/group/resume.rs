@@ -68,6 +68,7 @@ impl RuleRun {
         }
         let next = self.first_time.unwrap_or_else(|| self.resume_cursor(scope, past, began));
         self.marks.extend(past.marks.iter().filter(|mark| rule_of(mark) == Some(&rule.name)).cloned());
+        self.marks.iter().filter_map(|mark| mark.get(METRIC_LABEL)).for_each(|name| self.add_name(scope, name));
         self.resume_holds(scope, past);
         self.old_series = past.old_series.as_ref().map(|old| Box::new(old.of_rule(&rule)));
         if let Some(first) = self.first_time {
@@ -282,6 +283,11 @@ impl RuleRun {
         let details = Labels::from_pairs(timing.map(|(name, millis)| (name, millis.to_string())).chain(metric));
         let mut marks =
             Vec::from_iter(behind.into_iter().chain(gaps).map(|(labels, time)| (labels.with(&details), time)));
+        let waiting = marks.clone();
+        for other in &self.status.lock().other_names {
+            let metric = Labels::from_pairs([(METRIC_LABEL, other)]);
+            marks.extend(waiting.iter().map(|(labels, time)| (labels.with(&metric), *time)));
+        }
         let names = self.state.alerts().filter_map(|alert| alert.labels.get("alertname"));
         let mut former_names: HashSet<_> = names.filter(|former| former != name).collect();
         // It has no gap for the alerts of a silent agent, and the next process may have renamed it.

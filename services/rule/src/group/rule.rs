@@ -121,6 +121,8 @@ pub(crate) struct RuleRun {
     pub(super) unrestored: TimeRange,
     /// The times from the start of an outage to the end of the rebuild. Alerts that began then were first sent at the end.
     pub(super) unsent: TimeRange,
+    /// The last times for which it has reported results with [names](super::renamed) that were not announced.
+    pub(super) unannounced: TimeRange,
     /// See [`Visible::is_new`].
     pub(super) is_new: bool,
     /// Whether it has begun without its past.
@@ -181,6 +183,7 @@ impl RuleRun {
             unwritten: TimeRange::EMPTY,
             unrestored: TimeRange::EMPTY,
             unsent: TimeRange::EMPTY,
+            unannounced: TimeRange::EMPTY,
             is_new: true,
             is_rebuilt: false,
             lacked_journal: false,
@@ -518,6 +521,7 @@ impl RuleRun {
 
     /// Keeps the provisional results for the time `t`, with stale markers for the series that they no longer have.
     fn keep_provisional(&self, scope: &Scope, t: i64, mut samples: Vec<Sample>, affected: &AffectedResults) {
+        self.learn_names(scope, &samples);
         let kept = &mut self.status.lock().kept;
         let previous = kept.last_provisional().iter().filter(|sample| !is_stale_nan(sample.value));
         let mut ended: HashSet<&Labels> = previous.map(|sample| &sample.labels).chain(self.state.series()).collect();
@@ -559,7 +563,9 @@ impl RuleRun {
     pub(super) fn queue(&mut self, scope: &Scope, t: i64, samples: Vec<Sample>, is_past: bool) {
         let entry = self.entry(scope);
         let group = scope.group();
-        scope.shared.report_renamed(entry, &samples);
+        if self.learn_names(scope, &samples) && is_past {
+            self.report_unannounced(scope, t);
+        }
         let ended = self.old_series.as_mut().map(|old| old.take(t - group.query_offset, group.schedule.interval));
         self.old_series.take_if(|old| old.markers.is_empty());
         if entry.is_read {

@@ -11,7 +11,7 @@ use crate::results::history::{History, Past};
 use crate::results::output::{Output, Ticket};
 use crate::status::Board;
 use farview_model::{Labels, METRIC_NAME};
-use farview_rules::{ALERTS, Context, Restore, Sample};
+use farview_rules::{Context, Restore, Sample};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
@@ -57,32 +57,12 @@ impl Shared {
         if self.history.recent.is_some() || labels.is_empty() {
             return labels.clone();
         }
-        let metric = if entry.rule.alerting.is_some() { ALERTS } else { &entry.rule.name };
-        let sent = self.output.stored_labels(&labels.with(&Labels::from_pairs([(METRIC_NAME, metric)])));
+        let sent = self.output.stored_labels(&labels.with(&Labels::from_pairs([(METRIC_NAME, entry.metric())])));
         labels.without_pairs(|name, value| {
             // Receivers correct the tenant in what they announce, so only the rules of this ruler need that.
             sent.as_ref().is_some_and(|sent| sent.get(name) != Some(value))
                 || entry.is_read && self.history.may_replace(name, value)
         })
-    }
-
-    /// Tells the log and the doctor if results of a recording rule are sent under another name than its [stored](RuleEntry::stored) one.
-    pub(super) fn report_renamed(&self, entry: &RuleEntry, samples: &[Sample]) {
-        if self.history.recent.is_some() || entry.rule.alerting.is_some() {
-            return;
-        }
-        let mut sent = samples.iter().filter_map(|sample| self.output.stored_labels(&sample.labels));
-        if sent.all(|labels| labels.metric_name() == entry.stored.name) {
-            return;
-        }
-        let text = format!(
-            "write_relabel_configs renames results of the rule {} by their labels, so rules and queries that read them do not notice \
-             when they are missing; rename them in the rule",
-            entry.rule.name
-        );
-        if self.history.notices.lock().insert(text.clone()) {
-            tracing::warn!("{text}");
-        }
     }
 
     /// Returns the value of [`WRITER_LABEL`](farview_storeapi::corrections::WRITER_LABEL).

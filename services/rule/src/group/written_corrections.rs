@@ -12,11 +12,11 @@ use crate::clock::now;
 use crate::status::Board;
 use farview_model::{Labels, METRIC_NAME};
 use farview_rules::{ALERTS, Sample};
-use farview_storeapi::Abandoned;
 use farview_storeapi::corrections::{
-    DERIVED_LABEL, EARLY_LABELS, EARLY_RESULTS, METRIC_LABEL, PROGRESS, RULER_LABEL, WRITER_LABEL,
+    DERIVED_LABEL, EARLY_LABELS, EARLY_RESULTS, METRIC_LABEL, PROGRESS, RENAMED_RESULTS, RULER_LABEL, WRITER_LABEL,
 };
-use std::collections::{BTreeMap, HashMap};
+use farview_storeapi::{Abandoned, SenderInfo};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -46,12 +46,13 @@ pub(super) async fn write_changes(scope: &Scope, number: usize) {
     shared.output.push(changes, true);
 }
 
-/// Sends an entry of early results. The receivers store and announce it.
-pub(super) fn write_early_results(shared: &Shared, entry: &Abandoned) {
+/// Sends an entry of early or renamed results. The receivers store and announce it.
+pub(super) fn write_wrong_times(shared: &Shared, entry: &Abandoned) {
     if shared.history.writes_own_series() {
         let sender = Labels::from_pairs(&entry.labels);
         let values = [sender.to_string(), entry.since.to_string(), entry.declaration.to_string()];
-        let pairs = EARLY_LABELS.into_iter().zip(values).chain([(METRIC_NAME, EARLY_RESULTS.to_owned())]);
+        let metric = if entry.address == SenderInfo::RENAMED_RESULTS { RENAMED_RESULTS } else { EARLY_RESULTS };
+        let pairs = EARLY_LABELS.into_iter().zip(values).chain([(METRIC_NAME, metric.to_owned())]);
         shared.output.push(vec![Sample::float(Labels::from_pairs(pairs), now(), 1.0)], false);
     }
 }
@@ -90,6 +91,15 @@ fn progress_labels(shared: &Shared, book: &Book, writer: &str, numbers: &[usize]
     ])
 }
 
+/// Like [`progress_labels`], with a further series for each [other name](super::renamed). The rules of this ruler wait for these too.
+fn all_progress_labels(shared: &Shared, board: &Board, writer: &str, numbers: &[usize]) -> BTreeSet<Labels> {
+    let own = progress_labels(shared, &board.book, writer, numbers);
+    let all = numbers.iter().filter_map(|number| board.rules[*number].as_ref());
+    let names = all.flat_map(|status| status.lock().other_names.clone());
+    let of_any_ruler = own.without(|name| name == RULER_LABEL);
+    names.map(|name| of_any_ruler.with(&Labels::from_pairs([(METRIC_LABEL, name)]))).chain([own]).collect()
+}
+
 /// Returns the numbers of the rules of this member, with one list for each group and name.
 fn namesakes(board: &Board) -> Vec<Vec<usize>> {
     let mut all: BTreeMap<(usize, &str, bool), Vec<usize>> = BTreeMap::new();
@@ -123,15 +133,16 @@ pub(crate) async fn write_all_corrections(shared: &Arc<Shared>, boards: watch::R
                 let is_corrected = is_current && write_corrections(shared, &board, *number).await;
                 corrected = corrected.filter(|_| is_corrected);
             }
-            let labels = progress_labels(shared, &board.book, &writer, &numbers);
-            let mut last = previous.get(&labels).copied().unwrap_or_default();
-            let (time, value) = last;
-            let corrected = corrected.unwrap_or(value);
-            if now() - time >= PROGRESS_INTERVAL || value < last_arrival.min(corrected) {
-                last = (now(), corrected);
-                shared.output.push(vec![Sample::float(labels.clone(), last.0, corrected as f64 / 1_000.0)], false);
+            for labels in all_progress_labels(shared, &board, &writer, &numbers) {
+                let mut last = previous.get(&labels).copied().unwrap_or_default();
+                let (time, value) = last;
+                let corrected = corrected.unwrap_or(value);
+                if now() - time >= PROGRESS_INTERVAL || value < last_arrival.min(corrected) {
+                    last = (now(), corrected);
+                    shared.output.push(vec![Sample::float(labels.clone(), last.0, corrected as f64 / 1_000.0)], false);
+                }
+                written.insert(labels, last);
             }
-            written.insert(labels, last);
         }
     }
 }

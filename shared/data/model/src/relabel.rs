@@ -137,6 +137,14 @@ pub struct RelabelConfig {
     constant: bool,
 }
 
+impl RelabelConfig {
+    /// Returns whether it may give a series another metric name.
+    pub fn may_rename(&self) -> bool {
+        let sets_name = self.target_label == crate::METRIC_NAME || self.target_label.contains('$');
+        sets_name || self.action == RelabelAction::LabelMap
+    }
+}
+
 impl TryFrom<RuleFields> for RelabelConfig {
     type Error = RelabelError;
 

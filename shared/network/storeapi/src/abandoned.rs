@@ -16,7 +16,7 @@ const AWAITED_FOR: i64 = 30 * 24 * 3_600_000;
 pub enum AbandonedKind {
     /// An endpoint or a sender that an operator has declared gone.
     Declaration,
-    /// See [`SenderInfo::EARLY_RESULTS`].
+    /// See [`SenderInfo::EARLY_RESULTS`] and [`SenderInfo::RENAMED_RESULTS`].
     EarlyResults,
     /// An open entry of [`Abandoned::USED_VOLUME`].
     UsedVolume,
@@ -83,6 +83,18 @@ impl Abandoned {
         }
     }
 
+    /// Creates the entry for some [`SenderInfo::RENAMED_RESULTS`].
+    pub fn of_renamed_results(times: TimeRange) -> Self {
+        Self {
+            declaration: times.maxt,
+            address: SenderInfo::RENAMED_RESULTS.to_owned(),
+            component: SenderInfo::COMPONENT.to_owned(),
+            since: times.mint,
+            returned: Some(times.maxt),
+            ..Self::default()
+        }
+    }
+
     /// Returns its subject.
     pub fn kind(&self) -> AbandonedKind {
         match (self.component.as_str(), self.returned) {
@@ -90,6 +102,7 @@ impl Abandoned {
             (Self::LOST_VOLUME, None) => AbandonedKind::LostVolume,
             (Self::USED_VOLUME, None) => AbandonedKind::UsedVolume,
             _ if SenderInfo::names_early_results(&self.address) => AbandonedKind::EarlyResults,
+            _ if self.address == SenderInfo::RENAMED_RESULTS => AbandonedKind::EarlyResults,
             _ => AbandonedKind::Declaration,
         }
     }

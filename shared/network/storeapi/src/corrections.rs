@@ -14,6 +14,8 @@ pub const CORRECTION: &str = "farview_rule_correction";
 pub const PROGRESS: &str = "farview_rule_corrected_timestamp_seconds";
 /// The metric with a series for each entry of [early results](crate::SenderInfo::EARLY_RESULTS).
 pub const EARLY_RESULTS: &str = "farview_rule_early_results";
+/// The metric with a series for each entry of [renamed results](crate::SenderInfo::RENAMED_RESULTS). It has the [`EARLY_LABELS`] too.
+pub const RENAMED_RESULTS: &str = "farview_rule_renamed_results";
 /// The metric that a ruler writes while it runs and is no endpoint. Its value is the longest `query_offset`, in seconds.
 pub const HEARTBEAT: &str = "farview_rule_heartbeat";
 /// The time between two samples of [`HEARTBEAT`], in ms.

@@ -58,6 +58,9 @@ impl SenderInfo {
     /// a sender has no slash.
     pub const EARLY_RESULTS: &'static str = "results/early@";
 
+    /// The name of the entry about past results that a ruler has stored under a metric name which it had not announced.
+    pub const RENAMED_RESULTS: &'static str = "renamed-results@ruler";
+
     /// The name under which a tenant learns of the senders of other tenants.
     pub const OF_OTHER_TENANT: &'static str = "of-another-tenant";
 
@@ -74,6 +77,11 @@ impl SenderInfo {
     pub fn of_early_results(labels: Labels, times: TimeRange) -> Self {
         let name = format!("{}{:08x}", Self::EARLY_RESULTS, labels.hash64() as u32);
         Self { name, labels, late_backlogs: vec![times], ..Self::default() }
+    }
+
+    /// Creates the entry for some [`Self::RENAMED_RESULTS`]. They can have any labels.
+    pub fn of_renamed_results(times: TimeRange) -> Self {
+        Self { name: Self::RENAMED_RESULTS.to_owned(), late_backlogs: vec![times], ..Self::default() }
     }
 
     /// Returns whether an entry with this name is one of [`Self::EARLY_RESULTS`].
