@@ -331,3 +331,28 @@ async fn alerts_get_the_incident_of_an_outage_although_remote_write_renames_resu
     };
     tokio::join!(run(true), run(false));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_that_reads_its_renamed_results_through_another_rule_fills_an_outage() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = start_all(dir, &["--no-farview.compaction"]).await;
+    let end = (now() - 120_000) / 5_000 * 5_000;
+    push_zeros(&url, &[("up", "west")], scrapes(end - 20 * 60_000, end)).await;
+    all.until("up", &[], "a warning about the sender", |answer| !answer.warnings().is_empty()).await.unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = "groups: [{name: g, rules: [{record: 'job:earlier', expr: 'max by (cluster) (peak)'}, \
+                 {record: 'job:peak', expr: 'max by (cluster) (up or job:earlier)'}]}]";
+    let mut args = rule_arguments(dir, rules, &inbox);
+    let relabel = json!([{"source_labels": ["__name__", "cluster"], "regex": "job:peak;.+",
+        "target_label": "__name__", "replacement": "peak"}]);
+    let endpoint = json!({"url": format!("{url}/api/v1/receive"), "write_relabel_configs": relabel});
+    args.extend([format!("--query={}", all.url()), format!("--data-dir={}/ruler", dir.display())]);
+    args.push(format!("--remote-write.config={}", json!({"remote_write": [endpoint]})));
+    let _ruler = start(dir, "rule", addresses(), &args).await;
+    let later = format!("farview_rule_evaluated_timestamp_seconds{{rule=''}} > {}", now() / 1_000 + 25);
+    all.until(&later, &[], "evaluations in the outage", |answer| answer.vector().len() == 1).await.unwrap();
+    push_zeros(&url, &[("up", "west")], scrapes(end + 5_000, end + 9 * 60_000)).await;
+    let is_complete = |answer: &Answer| answer.vector().len() == 1 && answer.warnings().is_empty();
+    all.until("count_over_time(job:earlier[5m])", &[], "complete results", is_complete).await.unwrap();
+}

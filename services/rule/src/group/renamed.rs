@@ -8,6 +8,7 @@
 //!
 //! The invariant: a past result is stored under a name that was announced, or its time is reported as that of a late backlog.
 
+use super::corrections::recorders;
 use super::rule::RuleRun;
 use super::scope::Scope;
 use super::written_corrections::write_wrong_times;
@@ -23,16 +24,29 @@ const MAX_NAMES: usize = 100;
 const REPORTED_FOR: i64 = 30_000;
 
 impl RuleRun {
-    /// Announces a further name of its results from now on, if readers can wait for that.
+    /// Returns whether readers can wait for a name. The ruler ignores announcements about its own rules, and a rule must not wait for itself.
+    fn can_announce(&self, scope: &Scope, name: &str) -> bool {
+        let book = &scope.board.book;
+        let behind = recorders(book, self.number).into_iter().chain([self.number]);
+        let mut selectors = behind.flat_map(|number| &book.rules[number].selectors);
+        !scope.shared.client.written.lock().contains(name)
+            && selectors.all(|selector| selector.metric.as_deref() != Some(name))
+    }
+
+    /// Announces a further name of its results from now on, if that is possible.
     pub(super) fn add_name(&self, scope: &Scope, name: &str) {
-        let entry = self.entry(scope);
-        // The ruler ignores announcements about its own rules, and a rule must not wait for itself.
-        let is_usable = !scope.shared.client.written.lock().contains(name)
-            && entry.selectors.iter().all(|selector| selector.metric.as_deref() != Some(name));
+        let is_usable = self.entry(scope).may_be_renamed && self.can_announce(scope, name);
         let names = &mut self.status.lock().other_names;
-        if is_usable && entry.may_be_renamed && names.len() < MAX_NAMES {
+        if is_usable && names.len() < MAX_NAMES {
             names.insert(name.to_owned());
         }
+    }
+
+    /// Forgets the names that it can no longer announce after a reload.
+    pub(super) fn check_names(&self, scope: &Scope) {
+        let mut names = self.status.lock().other_names.clone();
+        names.retain(|name| self.can_announce(scope, name));
+        self.status.lock().other_names = names;
     }
 
     /// Learns the names of some results. Returns whether any of them was not announced.

@@ -41,6 +41,7 @@ impl RuleRun {
     pub(super) fn begin(&mut self, scope: &Scope) {
         let cursor = scope.group().schedule.latest(self.new_since.unwrap_or_else(now));
         self.status.lock().cursor.get_or_insert(cursor);
+        self.check_names(scope);
         self.follow_schedule(scope);
         self.end_waiting_series(scope);
         self.follow_offset(scope);
