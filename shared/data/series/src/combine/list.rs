@@ -61,6 +61,13 @@ impl<'a> List<'a> {
         lane
     }
 
+    /// Takes over the chunks of another list. `may_be_other_server` says that they need not have the same sender.
+    pub(super) fn absorb(&mut self, other: Self, may_be_other_server: bool) {
+        self.may_have_two_servers |= other.may_have_two_servers || may_be_other_server;
+        self.chunks.extend(other.chunks);
+        self.chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
+    }
+
     pub(super) fn is_of_ruler(&self) -> bool {
         self.source.is_some_and(|source| source.replica.iter().any(|(name, value)| Source::is_ruler_label(name, value)))
     }

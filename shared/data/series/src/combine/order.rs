@@ -37,6 +37,7 @@ pub(crate) fn lists<'a>(chunks: impl Iterator<Item = &'a AggrChunk>) -> SmallVec
         shares::label_merged(&mut lists);
         shares::limit_intervals(&mut lists);
         shares::unite(&mut lists);
+        receivers::unite_with_merged(&mut lists);
         sort(&mut lists);
         lists[0].may_have_two_servers |= few_samples::are_far_apart(&lists);
     }

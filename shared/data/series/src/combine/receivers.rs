@@ -12,6 +12,7 @@ use super::lane::median_distance;
 use super::list::List;
 use super::nearby::phase_difference;
 use super::pairs::{have_same_scrapes, overlaps, samples};
+use super::shares;
 use crate::{AggrChunk, Source};
 use smallvec::SmallVec;
 
@@ -168,10 +169,47 @@ fn unite_if<'a>(lists: &mut SmallVec<[List<'a>; 4]>, origin: impl Fn(&List<'a>, 
         let Some((other, origin)) = origins.find(|(_, origin)| *origin != Origin::TwoServers) else { continue };
         let own = lists.remove(at);
         let other = &mut lists[other];
-        other.may_have_two_servers |= own.may_have_two_servers || origin == Origin::Either;
         let sources = own.source.into_iter().chain(other.source);
         other.source = sources.min_by_key(|source| (std::cmp::Reverse(source.replica.len()), *source));
-        other.chunks.extend(own.chunks);
-        other.chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
+        other.absorb(own, origin == Origin::Either);
+    }
+}
+
+/// Reports whether the first chunk has a sample between those of the second one.
+fn adds_samples((own, other): (&AggrChunk, &AggrChunk)) -> bool {
+    let times = |chunk| Vec::from_iter(samples(chunk).into_iter().flatten().map(|(time, _)| time));
+    !have_same_scrapes(own, other) && {
+        let mut others = times(other);
+        others.sort_unstable();
+        times(own).iter().any(|time| other.range().contains(*time) && others.binary_search(time).is_err())
+    }
+}
+
+/// Compares a source with chunks of unknown origin. Only one without replica labels can have late samples for them.
+fn origin_beside_merged<'a>(own: &List<'a>, merged: &List<'a>) -> Origin {
+    match own.source {
+        None if shares::are_shares(own, merged, true) => Origin::OneSender,
+        Some(source) if source.replica.is_empty() && overlaps(own, merged).any(adds_samples) => {
+            match origin(own, merged) {
+                Origin::TwoServers if have_own_rhythms(own, merged) => Origin::TwoServers,
+                Origin::TwoServers => Origin::Either,
+                Origin::OneSender | Origin::Either => Origin::OneSender,
+            }
+        }
+        _ => Origin::TwoServers,
+    }
+}
+
+/// Moves late samples and shares to the chunks of unknown origin between whose samples they lie. These chunks can come from a block in which
+/// a compactor has merged receivers, and has removed their label.
+pub(super) fn unite_with_merged(lists: &mut SmallVec<[List<'_>; 4]>) {
+    for at in (0..lists.len()).rev() {
+        let own = &lists[at];
+        let is_merged = |number: &usize| lists[*number].source.is_none() && lists[*number].resolution == 0;
+        let others = (0..lists.len()).filter(|other| *other != at && own.resolution == 0).filter(is_merged);
+        let mut origins = others.map(|other| (other, origin_beside_merged(own, &lists[other])));
+        let Some((other, origin)) = origins.find(|(_, origin)| *origin != Origin::TwoServers) else { continue };
+        let own = lists.remove(at);
+        lists[other - usize::from(other > at)].absorb(own, origin == Origin::Either);
     }
 }

@@ -100,7 +100,7 @@ fn take_turns<'a>(list: &List<'a>, receiver: &List<'a>) -> bool {
     receiver.is_of_thanos_receiver() && overlaps(list, receiver).any(alternate)
 }
 
-fn are_shares<'a>(first: &List<'a>, second: &List<'a>, is_strict: bool) -> bool {
+pub(super) fn are_shares<'a>(first: &List<'a>, second: &List<'a>, is_strict: bool) -> bool {
     let mut changes = Changes::default();
     for (own, other) in overlaps(first, second) {
         if is_strict && changes.all == 0 && !have_one_offset(own, other) {

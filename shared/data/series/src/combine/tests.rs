@@ -1111,6 +1111,28 @@ fn a_sender_that_a_receiver_of_thanos_does_not_have_in_the_range_stays_a_replica
 }
 
 #[test]
+fn late_samples_and_shares_are_kept_beside_a_block_of_merged_receivers() {
+    let time = |scrape: &i64| scrape * 30_000 + 123;
+    let unlabelled = Some(&[][..]);
+    for (source, every) in [3, 4, 10, 50].into_iter().flat_map(|every| [(unlabelled, every), (None, every)]) {
+        for is_merged_sparse in [false, true] {
+            let (own, merged): (Vec<_>, Vec<_>) =
+                (0..120).partition(|scrape| (scrape % every == 1) != is_merged_sparse);
+            let later = pushed(source, (120..200).map(|scrape| time(&scrape)));
+            let chunks = vec![pushed(None, merged.iter().map(time)), pushed(source, own.iter().map(time)), later];
+            assert_eq!(read(chunks, "").len(), 200, "{source:?} {every} {is_merged_sparse}");
+        }
+    }
+    let beside = |times: Vec<i64>| {
+        let merged = pushed(None, (0..60).map(|scrape| time(&scrape)));
+        read(vec![merged, pushed(unlabelled, times.into_iter())], "").len()
+    };
+    let scrapes = |offset: i64| Vec::from_iter((0..60).map(|scrape| time(&scrape) + offset));
+    assert_eq!([0, 15_000, 4_567].map(scrapes).map(beside), [60, 120, 60]);
+    assert_eq!(beside(vec![67_000, 71_000, 140_000, 163_000, 300_000]), 65);
+}
+
+#[test]
 fn late_samples_between_those_of_another_receiver_are_kept() {
     let scrapes = |range: std::ops::Range<i64>| range.map(|scrape| scrape * 15_000 + 123);
     let thanos = &[("receive_replica", "0")][..];
