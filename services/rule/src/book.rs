@@ -42,6 +42,12 @@ pub(crate) struct Defaults {
 }
 
 impl Defaults {
+    /// Returns whether a selector may read results that relabelling has renamed by their labels. Any recording rule can have such results.
+    fn may_select_renamed(&self, matchers: &[Matcher]) -> bool {
+        let metric = farview_model::metric_of(matchers);
+        metric.is_some_and(|name| self.relabelling.iter().any(|rules| relabel::may_name_by_labels(rules, name)))
+    }
+
     /// Returns the value of [`RuleEntry::stored`].
     fn stored_rule(&self, rule: &Arc<Rule>) -> Arc<Rule> {
         if rule.alerting.is_some() || self.relabelling.is_empty() {
@@ -318,6 +324,11 @@ impl Book {
                     list.push(other as u32);
                     entry.reach = entry.reach.max(reach);
                 }
+                if defaults.may_select_renamed(&selector.matchers) {
+                    let above = (own.start..at).filter(|other| rules[*other].alerting.is_none());
+                    entry.producers.extend(above.map(|other| other as u32));
+                    entry.reach = entry.reach.max(reach);
+                }
             }
             for list in [&mut entry.producers, &mut entry.followers] {
                 list.sort_unstable();
@@ -459,6 +470,10 @@ pub(crate) mod tests {
     use super::*;
 
     pub(crate) fn book(yaml: &str) -> Book {
+        relabelled_book(yaml, Vec::new())
+    }
+
+    fn relabelled_book(yaml: &str, relabelling: Vec<Vec<RelabelConfig>>) -> Book {
         let defaults = Defaults {
             interval: 60_000,
             query_offset: 0,
@@ -467,7 +482,7 @@ pub(crate) mod tests {
             strategy: Strategy::Auto,
             label_names: vec!["ruler".to_owned()],
             common_labels: Labels::empty(),
-            relabelling: Vec::new(),
+            relabelling,
         };
         Book::new(farview_rules::parse_file(yaml, "test.yaml", &defaults.parse).unwrap(), &defaults)
     }
@@ -485,6 +500,17 @@ pub(crate) mod tests {
         assert!(book.rules[4].followers == [4, 5] && book.rules[3].is_read && !book.rules[3].is_read_in_group);
         assert_eq!(book.groups[1].slot, book.groups[2].slot);
         assert_ne!(book.groups[0].slot, book.groups[1].slot);
+    }
+
+    #[test]
+    fn rules_wait_for_those_above_them_whose_results_may_be_renamed_by_labels() {
+        let rename = serde_json::json!([{"source_labels": ["__name__", "team"], "regex": "errors;(.+)",
+            "target_label": "__name__", "replacement": "${1}_errors"}]);
+        let book = relabelled_book(
+            "groups: [{name: a, rules: [{record: errors, expr: x}, {alert: X, expr: x}, {alert: A, expr: a_errors}]}]",
+            vec![serde_json::from_value(rename).unwrap()],
+        );
+        assert_eq!(Vec::from_iter(book.rules.iter().map(|entry| &entry.producers[..])), [&[][..], &[], &[0]]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Follows the results that `write_relabel_configs` renames by labels which their rule does not fix.
 //!
-//! The [book](crate::book::RuleEntry::stored) cannot know these names, so no reader waits for the rule. The rule therefore learns them from its
-//! results, and announces its gaps under each of them. Its readers then treat it like a rule of another ruler.
+//! The [book](crate::book::RuleEntry::stored) cannot know these names, so only readers in its group wait for the rule. The rule therefore
+//! learns them from its results, and announces its gaps under each of them. Other readers then treat it like a rule of another ruler.
 //!
 //! For example, `errors{team="a"}` is sent as `a_errors`. If the first such result is one that fills an outage, the readers of `a_errors` may
 //! have filled these times already. It then counts as a [late backlog](super::late_backlogs), and they evaluate the times again.

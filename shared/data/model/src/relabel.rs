@@ -145,6 +145,20 @@ impl RelabelConfig {
     }
 }
 
+/// Returns whether rules may give a series the metric name `name` because of its other labels.
+pub fn may_name_by_labels(rules: &[RelabelConfig], name: &str) -> bool {
+    let naming = rules.iter().filter(|rule| rule.may_rename());
+    let reads_only_name = |rule: &&RelabelConfig| {
+        rule.action != RelabelAction::LabelMap && rule.source_labels.iter().all(|label| label == crate::METRIC_NAME)
+    };
+    naming.skip_while(reads_only_name).any(|rule| match rule.action {
+        RelabelAction::Replace => rule.replacement.may_give(name),
+        RelabelAction::Lowercase | RelabelAction::Uppercase => true,
+        RelabelAction::LabelMap => rule.replacement_text == crate::METRIC_NAME,
+        _ => false,
+    })
+}
+
 impl TryFrom<RuleFields> for RelabelConfig {
     type Error = RelabelError;
 
@@ -392,6 +406,21 @@ pub fn relabel(labels: &Labels, rules: &[RelabelConfig]) -> Option<Labels> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_that_depend_on_labels_fit_a_replacement() {
+        let rename = |sources: &str, replacement: &str| {
+            let fields = r#""regex": "(.+);(.+)", "target_label": "__name__""#;
+            rule(&format!(r#"{{"source_labels": [{sources}], {fields}, "replacement": "{replacement}"}}"#))
+        };
+        let by_name = rename(r#""__name__""#, "new_$1");
+        let by_team = rename(r#""__name__", "team""#, "x:${2}_of_${1}s");
+        let names = ["x:a_of_errors", "x:a_errors", "a_of_errors", "x:a_of_error", "new_a"];
+        let fit = |rules: &[RelabelConfig]| names.map(|name| may_name_by_labels(rules, name));
+        assert_eq!(fit(&[by_name.clone(), by_team.clone()]), [true, false, false, false, false]);
+        assert_eq!(fit(&[by_team, by_name]), [true, false, false, false, true]);
+        assert_eq!(fit(&[rename(r#""team""#, "new_a")]), [false, false, false, false, true]);
+    }
 
     #[test]
     fn the_shards_of_a_selector_are_found() {

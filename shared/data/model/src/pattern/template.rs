@@ -56,6 +56,21 @@ impl Template {
         }
         out
     }
+
+    /// Returns whether `text` has all literals in their order, as each replacement does.
+    pub fn may_give(&self, text: &str) -> bool {
+        let mut literals = self.0.iter().filter_map(|token| match token {
+            Token::Text(literal) => Some(literal.as_str()),
+            Token::Group(_) => None,
+        });
+        let Some(mut rest) = text.strip_prefix(literals.next().unwrap_or_default()) else { return false };
+        let Some(last) = literals.next_back() else { return rest.is_empty() };
+        for literal in literals {
+            let Some((_, after)) = rest.split_once(literal) else { return false };
+            rest = after;
+        }
+        rest.ends_with(last)
+    }
 }
 
 #[cfg(test)]
