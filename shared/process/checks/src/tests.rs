@@ -58,6 +58,19 @@ fn a_prometheus_without_samples_is_reported_if_it_has_targets_and_had_time() {
 }
 
 #[test]
+fn receivers_of_both_kinds_need_the_replica_label_of_thanos() {
+    for (tenant, expected) in [("a", 1), ("b", 0)] {
+        let of_thanos = vec![("tenant_id", "a"), ("receive_replica", "0")];
+        let data = [of_thanos, vec![("tenant_id", tenant)]].map(|pairs| {
+            let labels = pairs.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+            (labels.collect(), farview_facts::Range(0, NOW))
+        });
+        let endpoint = Endpoint { component: "receive".to_owned(), data: data.into(), ..Endpoint::default() };
+        assert_eq!(findings("replica-label-unknown", &service("receive"), &endpoint).len(), expected, "{tenant}");
+    }
+}
+
+#[test]
 fn replicas_among_endpoints_of_thanos_need_a_known_label() {
     for (label, expected) in [("receive_replica", 1), ("replica", 0), ("tenant_id", 0)] {
         let data =

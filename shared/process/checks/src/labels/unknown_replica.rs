@@ -51,7 +51,11 @@ fn of_other_endpoints<'a>(facts: &'a Query, known: &BTreeSet<&str>) -> BTreeSet<
             values.entry((name, rest)).or_default().insert(value);
         }
     }
-    values.into_iter().filter(|(_, values)| values.len() > 1).map(|((name, _), _)| name).collect()
+    // A receiver of Farview lacks the label of those of Thanos beside it.
+    let receivers = facts.endpoints.iter().filter(|one| one.component == "receive").flat_map(|one| &one.data);
+    let unlabelled = BTreeSet::from_iter(receivers.map(|(labels, _)| without(labels, known)));
+    let differing = values.into_iter().filter(|((_, rest), values)| values.len() > 1 || unlabelled.contains(rest));
+    differing.map(|((name, _), _)| name).collect()
 }
 
 /// Returns the labels that the series of a receiver in manifests are going to lose, if it has the flags of a member of a hashring.
