@@ -775,3 +775,33 @@ async fn a_late_alert_that_still_fires_does_not_expire_with_its_hold_after_a_res
     let received = inbox.named("Lasting");
     assert!(received.iter().all(|alert| alert.ends_at > alert.arrived + 60_000), "{received:#?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_incident_of_the_downtime_is_sent_after_a_start_without_the_bucket() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let server = empty_bucket(dir).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    let rules = |from: i64| {
+        let failed = format!("vector(time()) >= {from} < {}", from + 3);
+        let failed = serde_json::json!({"alert": "Failed", "expr": failed, "for": "1s"});
+        serde_json::json!({"groups": [{"name": "a", "rules": [failed, tick()]}]}).to_string()
+    };
+    let mut args = rule_arguments(dir, &rules(0), &inbox);
+    args.extend(s3_arguments(dir, &server, of_query.0));
+    let mut ruler = start(dir, "rule", addresses(), &args).await;
+    let query = start(dir, "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
+    let is_stored = |answer: &Answer| answer.is_complete() && !answer.vector().is_empty();
+    query.until("farview_rule_evaluated_timestamp_seconds{rule=''}", &[], "the progress", is_stored).await.unwrap();
+    server.inject(|_, _| Some(Fault::Refuse(503, None)));
+    ruler.kill().await.unwrap();
+    let from = now() / 1_000 + 2;
+    rule_arguments(dir, &rules(from), &inbox);
+    let is_over = format!("vector(time()) > {}", from + 6);
+    query.until(&is_over, &[], "the end of the incident", |answer| !answer.vector().is_empty()).await.unwrap();
+    ruler.restart().unwrap();
+    next_tick(&inbox).await;
+    server.heal();
+    assert_eq!(arrival(&inbox, "Failed", 0, Received::is_firing).await.starts_at, (from + 1) * 1_000);
+}

@@ -136,6 +136,8 @@ impl RuleRun {
         self.unrestored = TimeRange::new(first, cursor);
         let last = if self.entry(scope).has_hysteresis() { cursor } else { self.unwritten.maxt };
         self.add_gap(scope, Gap::new(self.unwritten.mint, last, AffectedResults::total(MISSED)));
+        // The previous process may have been down in these times.
+        self.add_unsent_times(scope, self.unwritten.mint, group.schedule.previous(first));
         let mut status = self.status.lock();
         status.kept.remove_until(stored);
         if stored > cursor {
