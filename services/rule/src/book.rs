@@ -42,10 +42,10 @@ pub(crate) struct Defaults {
 }
 
 impl Defaults {
-    /// Returns whether a selector may read results that relabelling has renamed by their labels. Any recording rule can have such results.
-    fn may_select_renamed(&self, matchers: &[Matcher]) -> bool {
-        let metric = farview_model::metric_of(matchers);
-        metric.is_some_and(|name| self.relabelling.iter().any(|rules| relabel::may_name_by_labels(rules, name)))
+    /// Returns whether relabelling may give results of a rule this name because of their labels.
+    fn may_rename(&self, rule: &Rule, name: &str) -> bool {
+        rule.alerting.is_none()
+            && self.relabelling.iter().any(|rules| relabel::may_name_by_labels(rules, &rule.name, name))
     }
 
     /// Returns the value of [`RuleEntry::stored`].
@@ -324,9 +324,9 @@ impl Book {
                     list.push(other as u32);
                     entry.reach = entry.reach.max(reach);
                 }
-                if defaults.may_select_renamed(&selector.matchers) {
-                    let above = (own.start..at).filter(|other| rules[*other].alerting.is_none());
-                    entry.producers.extend(above.map(|other| other as u32));
+                let is_renamed = |other: &usize| metric.is_some_and(|name| defaults.may_rename(&written[*other], name));
+                for other in (own.start..at).filter(is_renamed) {
+                    entry.producers.push(other as u32);
                     entry.reach = entry.reach.max(reach);
                 }
             }
@@ -507,7 +507,7 @@ pub(crate) mod tests {
         let rename = serde_json::json!([{"source_labels": ["__name__", "team"], "regex": "errors;(.+)",
             "target_label": "__name__", "replacement": "${1}_errors"}]);
         let book = relabelled_book(
-            "groups: [{name: a, rules: [{record: errors, expr: x}, {alert: X, expr: x}, {alert: A, expr: a_errors}]}]",
+            "groups: [{name: a, rules: [{record: errors, expr: x}, {record: other, expr: x}, {alert: A, expr: a_errors}]}]",
             vec![serde_json::from_value(rename).unwrap()],
         );
         assert_eq!(Vec::from_iter(book.rules.iter().map(|entry| &entry.producers[..])), [&[][..], &[], &[0]]);

@@ -3,6 +3,7 @@
 use crate::pattern::{PatternError, Template, compile};
 use crate::{Labels, LabelsBuilder};
 use md5::{Digest, Md5};
+use regex_syntax::hir::literal::{ExtractKind, Extractor};
 use serde::Deserialize;
 
 /// Action of a rule.
@@ -143,20 +144,38 @@ impl RelabelConfig {
         let sets_name = self.target_label == crate::METRIC_NAME || self.target_label.contains('$');
         sets_name || self.action == RelabelAction::LabelMap
     }
+
+    /// Returns false if the pattern cannot match any series of a metric, because its source begins or ends with the name.
+    fn may_match_metric(&self, metric: &str) -> bool {
+        let Ok(pattern) = regex_syntax::parse(self.regex.as_str()) else { return true };
+        let fits = |label: Option<&String>, kind: ExtractKind, agrees: &dyn Fn(&[u8]) -> bool| {
+            let is_name = self.action == RelabelAction::Replace && label.is_some_and(|name| name == crate::METRIC_NAME);
+            let ends = Extractor::new().kind(kind).extract(&pattern);
+            !is_name || ends.literals().is_none_or(|all| all.iter().any(|literal| agrees(literal.as_bytes())))
+        };
+        let start = format!("{metric}{}", self.separator).into_bytes();
+        let end = format!("{}{metric}", self.separator).into_bytes();
+        let sources = &self.source_labels;
+        fits(sources.first(), ExtractKind::Prefix, &|literal| literal.starts_with(&start) || start.starts_with(literal))
+            && fits(sources.last(), ExtractKind::Suffix, &|literal| literal.ends_with(&end) || end.ends_with(literal))
+    }
 }
 
-/// Returns whether rules may give a series the metric name `name` because of its other labels.
-pub fn may_name_by_labels(rules: &[RelabelConfig], name: &str) -> bool {
-    let naming = rules.iter().filter(|rule| rule.may_rename());
-    let reads_only_name = |rule: &&RelabelConfig| {
-        rule.action != RelabelAction::LabelMap && rule.source_labels.iter().all(|label| label == crate::METRIC_NAME)
-    };
-    naming.skip_while(reads_only_name).any(|rule| match rule.action {
+/// Returns whether rules may give a series of `metric` the name `name` because of its other labels.
+pub fn may_name_by_labels(rules: &[RelabelConfig], metric: &str, name: &str) -> bool {
+    let naming = || rules.iter().filter(|rule| rule.may_rename());
+    let may_give = |rule: &RelabelConfig| match rule.action {
         RelabelAction::Replace => rule.replacement.may_give(name),
         RelabelAction::Lowercase | RelabelAction::Uppercase => true,
         RelabelAction::LabelMap => rule.replacement_text == crate::METRIC_NAME,
         _ => false,
-    })
+    };
+    let reads_only_name = |rule: &&RelabelConfig| {
+        rule.action != RelabelAction::LabelMap && rule.source_labels.iter().all(|label| label == crate::METRIC_NAME)
+    };
+    // After the first rule that may apply, the name is unknown.
+    let does_not_apply = |rule: &&RelabelConfig| !rule.may_match_metric(metric);
+    naming().any(may_give) && naming().skip_while(does_not_apply).skip_while(reads_only_name).any(may_give)
 }
 
 impl TryFrom<RuleFields> for RelabelConfig {
@@ -416,10 +435,16 @@ mod tests {
         let by_name = rename(r#""__name__""#, "new_$1");
         let by_team = rename(r#""__name__", "team""#, "x:${2}_of_${1}s");
         let names = ["x:a_of_errors", "x:a_errors", "a_of_errors", "x:a_of_error", "new_a"];
-        let fit = |rules: &[RelabelConfig]| names.map(|name| may_name_by_labels(rules, name));
+        let fit = |rules: &[RelabelConfig]| names.map(|name| may_name_by_labels(rules, "errors", name));
         assert_eq!(fit(&[by_name.clone(), by_team.clone()]), [true, false, false, false, false]);
         assert_eq!(fit(&[by_team, by_name]), [true, false, false, false, true]);
         assert_eq!(fit(&[rename(r#""team""#, "new_a")]), [false, false, false, false, true]);
+        for (sources, regex) in [(r#""__name__", "team""#, "err(ors)?;.+"), (r#""team", "__name__""#, ".+;err(ors)?")] {
+            let fields = r#""target_label": "__name__", "replacement": "new""#;
+            let rules = [rule(&format!(r#"{{"source_labels": [{sources}], "regex": "{regex}", {fields}}}"#))];
+            let metrics = ["errors", "err", "error", "twice:errors"];
+            assert_eq!(metrics.map(|metric| may_name_by_labels(&rules, metric, "new")), [true, true, false, false]);
+        }
     }
 
     #[test]
