@@ -130,6 +130,7 @@ impl Ledger {
         let extended = |sender: &SenderInfo, times: TimeRange| match reach {
             // Rules have read their corrections from the start, and each outage would add an info without an end.
             i64::MAX if SenderInfo::names_early_results(&sender.name) => times,
+            i64::MAX if sender.name == SenderInfo::RENAMED_RESULTS => times,
             i64::MAX => TimeRange::new(times.mint, times.maxt.max(criteria.range.maxt)),
             reach => TimeRange::new(times.mint, times.maxt.saturating_add(reach)),
         };
@@ -274,6 +275,20 @@ mod tests {
             let hint = ledger.results_hint(&probe).unwrap();
             assert_eq!(Vec::from_iter(notice::parse_recorded_metrics(&hint.text)), [&name]);
         }
+    }
+
+    #[test]
+    fn the_info_about_renamed_results_has_an_end() {
+        let mut ledger = Ledger::new(Duration::from_mins(5), Vec::new(), SystemTime::UNIX_EPOCH);
+        ledger.late_backlogs =
+            vec![SenderInfo::of_renamed_results(TimeRange::new(10, 20)), SenderInfo::of_result("a_errors", None)];
+        ledger.derived_results = ledger.find_derived_results();
+        let matchers = [Matcher::equal(METRIC_NAME, "a_errors")];
+        let count = |time| {
+            let range = TimeRange::new(time, time);
+            ledger.late_backlogs(&EndpointCriteria { matchers: &matchers, range, ..EndpointCriteria::ALL }).len()
+        };
+        assert_eq!([20, 21].map(count), [1, 0]);
     }
 
     #[test]
