@@ -987,3 +987,26 @@ async fn a_user_of_all_series_is_warned_if_the_frontend_of_thanos_has_chosen_a_t
         assert_eq!(answer.contains("the query frontend of Thanos"), is_warned, "{answer}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn late_samples_in_the_block_of_another_store_are_no_replica() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let begin = (now() / HOUR - 4) * HOUR;
+    let mut stores = Vec::new();
+    for share in 0..2 {
+        let bucket = dir.join(format!("shard-{share}"));
+        let scrapes = (0..120).filter(|scrape| scrape % 2 == share);
+        let timestamps = Vec::from_iter(scrapes.map(|scrape| begin + scrape * 30_000 + scrape * 137 % 400));
+        let labels = Labels::from_pairs([("__name__", "divided")]);
+        let series = Series { labels, values: vec![1.0; 60], timestamps, ..Series::default() };
+        let range = TimeRange::new(begin, begin + HOUR - 1);
+        farview_workload::blocks::write_series(&bucket, &[("tenant_id", "a")], range, [series]).unwrap();
+        let flags =
+            [format!("--objstore.config={}", folder_bucket(&bucket)), format!("--data-dir={}-cache", bucket.display())];
+        stores.push(start(dir, "store", &flags).await);
+    }
+    let query = start(dir, "query", &Vec::from_iter(stores.iter().map(|one| format!("--endpoint={}", one.grpc)))).await;
+    let has_all = |answer: &Answer| answer.vector().len() == 1;
+    query.until("count_over_time(divided[6h]) == 120", &[], "all samples", has_all).await.unwrap();
+}

@@ -185,13 +185,10 @@ impl Block {
         }
     }
 
-    /// Returns whether a compactor has merged the series of several replicas into this block. In that case it has more source blocks of two
-    /// hours than fit into its time range. Late samples cause that too, so a block that still has the label of a sender does not count.
-    pub(crate) fn has_merged_replicas(&self) -> bool {
+    /// Returns whether it has more source blocks of two hours than fit into its time range, as after a merge of replicas.
+    pub(crate) fn has_many_sources(&self) -> bool {
         let room = (self.range.maxt - self.range.mint) / BLOCK_DURATION + 2;
-        let names_sender =
-            |(name, value)| str::contains(name, "replica") && !farview_series::Source::is_receiver_label(name, value);
-        self.meta.compaction.sources.len() as i64 * 4 > room * 5 && !self.external.labels().iter().any(names_sender)
+        self.meta.compaction.sources.len() as i64 * 4 > room * 5
     }
 
     /// Returns the index header.

@@ -50,11 +50,11 @@ pub(crate) fn split_by_replica(info: &EndpointInfo, request: &SelectRequest) -> 
     let replicas: BTreeSet<Labels> =
         info.label_sets.iter().filter(may_match).map(|labels| labels.only(is_replica)).collect();
     let mut parts = Vec::new();
-    if request.without_replica_labels.is_empty() {
-        parts.push(Subrequest { matchers: Vec::new(), replica: Some(Labels::empty()) });
-    } else if replicas.iter().any(|replica| !replica.is_empty()) {
+    if replicas.iter().any(|replica| !replica.is_empty()) {
         let replicas: Vec<&Labels> = replicas.iter().collect();
         split(&replicas, &request.without_replica_labels, &[], &mut parts);
+    } else if request.without_replica_labels.is_empty() || has_pushed_series(info) {
+        parts.push(Subrequest { matchers: Vec::new(), replica: Some(Labels::empty()) });
     }
     if parts.len() > MAX_PARTS && has_pushed_series(info) {
         // Scrape times cannot tell receivers apart, so the series are read with their replica labels.
@@ -237,7 +237,8 @@ pub(crate) fn join_copies(ChunkSeries { chunks, .. }: &mut ChunkSeries) {
     sources.sort_by(|a, b| key(a).cmp(&key(b)).then_with(|| b.cmp(a)));
     while let Some(own) = sources.pop() {
         sources.retain(|other| {
-            let is_copy = other.replica == own.replica && (is_pushed(&own) || are_copies(chunks, [&own, other]));
+            let is_one_stream = is_pushed(&own) || own.is_of_thanos_receiver && other.is_of_thanos_receiver;
+            let is_copy = other.replica == own.replica && (is_one_stream || are_copies(chunks, [&own, other]));
             if is_copy {
                 let all = chunks.iter_mut().filter_map(|chunk| chunk.source.as_mut());
                 all.filter(|source| Arc::ptr_eq(source, other)).for_each(|source| source.clone_from(&own));
@@ -417,6 +418,9 @@ mod tests {
         let mut request = SelectRequest::new(TimeRange::ALL, Vec::new());
         request.sources = true;
         request.without_replica_labels = vec!["receive_replica".to_owned()];
+        assert!(matches!(&split_by_replica(&info, &request)[..], [part] if part.may_have_several_replicas(&request)));
+        // A compactor has removed these labels. The blocks can still overlap, with late samples.
+        let info = EndpointInfo { label_sets: vec![Labels::from_pairs([("tenant_id", "a")])], ..info };
         assert!(matches!(&split_by_replica(&info, &request)[..], [part] if part.may_have_several_replicas(&request)));
     }
 

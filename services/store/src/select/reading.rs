@@ -17,8 +17,8 @@ use crate::read::labels::has_series;
 use crate::read::postings::{self, Chosen};
 use crate::read::series::{self, ChunkLocation, LABELS_COST, List, Wanted};
 use crate::successors::Successors;
-use farview_model::{Budget, Labels, Matcher, OpenDeletion, Reservation, TimeRange};
-use farview_series::{LabelRewriteError, LabelRewriter, numbered};
+use farview_model::{Budget, Labels, Matcher, OpenDeletion, Reservation, TimeRange, is_of_receiver};
+use farview_series::{LabelRewriteError, LabelRewriter, Source, numbered};
 use farview_storeapi::SelectRequest;
 use pipeline::Pipeline;
 use std::ops::Range;
@@ -47,7 +47,7 @@ pub(super) struct Request {
 
 impl Request {
     /// Returns the name of the source of a block's chunks. It names the deletions that spare the block, so that its chunks are not dropped for
-    /// equal ones that are hidden. Usually it is empty.
+    /// equal ones that are hidden. Otherwise it is [`PUSHED`] or empty.
     fn source_name(&self, block: &Block) -> String {
         let is_of_other_replica = |matcher: &Matcher| {
             self.select.without_replica_labels.iter().any(|name| name == matcher.name())
@@ -55,9 +55,13 @@ impl Request {
         };
         let of_others = self.deletions.iter().filter(|open| open.deletion.matchers.iter().any(is_of_other_replica));
         let ids = block.exempt.iter().chain(of_others.map(|open| &open.id));
-        OpenDeletion::exempt_source(ids.cloned()).unwrap_or_default()
+        let is_pushed = block.is_of_thanos_receiver || is_of_receiver(block.external.labels());
+        OpenDeletion::exempt_source(ids.cloned()).unwrap_or_else(|| if is_pushed { PUSHED } else { "" }.to_owned())
     }
 }
+
+/// The name of the source of all blocks of receivers. Their late samples can be in a block of another store, and are no replica.
+const PUSHED: &str = "blocks-of-receivers";
 
 /// A batch for the merge.
 pub(super) struct Sent {
@@ -136,7 +140,21 @@ impl Selected {
         }
         Ok(found)
     }
+
+    /// Returns whether a series of the block may have the samples of several replicas. Late samples and the receivers of Thanos give a block
+    /// many sources too, but these keep the label of the senders.
+    fn has_merged_replicas(&self) -> bool {
+        let is_of_server =
+            |name: &str, value: &str| name.contains("replica") && !Source::is_receiver_label(name, value);
+        let is_in_series = || self.loaded.header.postings.names().any(|name| SENDER_LABELS.contains(&name));
+        self.block.has_many_sources()
+            && !self.block.external.labels().iter().any(|(name, value)| is_of_server(name, value))
+            && !(self.block.is_of_thanos_receiver && self.block.merged_by_thanos.is_empty() && is_in_series())
+    }
 }
+
+/// The usual replica labels of senders. Thanos' receivers leave them in the series.
+const SENDER_LABELS: [&str; 2] = ["prometheus_replica", "__replica__"];
 
 /// Reads the data of a block for a request and sends them in order. If the block is deleted in the meantime, reading continues with its
 /// successor.
@@ -250,7 +268,8 @@ async fn read_batches(
     let mut relabel = relabel?.with_resolution(block.resolution).with_source_name(&source_name);
     relabel = relabel.of_thanos_receiver(block.is_of_thanos_receiver);
     let is_replica = |name: &str| select.without_replica_labels.iter().any(|label| label == name);
-    if block.has_merged_replicas() && source_name.is_empty() && block.external.labels().only(is_replica).is_empty() {
+    let is_exempt = OpenDeletion::is_exempt_source(&source_name);
+    if selected.has_merged_replicas() && !is_exempt && block.external.labels().only(is_replica).is_empty() {
         relabel = relabel.of_several_replicas();
     }
     let (added, origin) = relabel.only_adds().unzip();

@@ -40,7 +40,7 @@ pub(super) async fn read(
         for one in &mut series {
             let replica = of_block.replica_with(&one.labels.only(is_replica), block.external.labels());
             // Samples of several replicas have no single source.
-            let has_source = !replica.is_empty() || !block.has_merged_replicas();
+            let has_source = !replica.is_empty() || !selected.has_merged_replicas();
             let source = has_source.then(|| Arc::new(Source { replica, ..of_block.clone() }));
             one.chunks.iter_mut().for_each(|chunk| chunk.source.clone_from(&source));
             one.labels = in_answer(block, request, &one.labels);

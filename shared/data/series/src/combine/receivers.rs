@@ -120,7 +120,8 @@ fn have_own_rhythms<'a>(first: &List<'a>, second: &List<'a>) -> bool {
         own.times.iter().filter(is_off).count() >= SCRAPES_OF_SERVER
     };
     let mut pairs = overlaps(first, second).take(MAX_COMPARED).filter_map(|(a, b)| Scrapes::of(a).zip(Scrapes::of(b)));
-    pairs.any(|(a, b)| has_own(&a, &b) && has_own(&b, &a))
+    // With jitter, the interval is too inexact for distant scrapes. Shares still keep it from one sample to the next.
+    pairs.any(|(a, b)| has_own(&a, &b) && has_own(&b, &a)) && !shares::are_shares(first, second, false)
 }
 
 fn origin_of_chunks((first, second): (&AggrChunk, &AggrChunk)) -> Origin {

@@ -1112,17 +1112,20 @@ fn a_sender_that_a_receiver_of_thanos_does_not_have_in_the_range_stays_a_replica
 
 #[test]
 fn late_samples_and_shares_are_kept_beside_a_block_of_merged_receivers() {
-    let time = |scrape: &i64| scrape * 30_000 + 123;
     let unlabelled = Some(&[][..]);
     for (source, every) in [3, 4, 10, 50].into_iter().flat_map(|every| [(unlabelled, every), (None, every)]) {
-        for is_merged_sparse in [false, true] {
-            let (own, merged): (Vec<_>, Vec<_>) =
-                (0..120).partition(|scrape| (scrape % every == 1) != is_merged_sparse);
-            let later = pushed(source, (120..200).map(|scrape| time(&scrape)));
+        for seed in 0..100 {
+            // Chunks without any source may be those of two servers, unless they keep the interval exactly.
+            let jitter = if source.is_some() && seed % 4 > 1 { 400 } else { 1 };
+            let delays = irregular_times(seed, 1);
+            let time = |scrape: &i64| scrape * 30_000 + delays[*scrape as usize % delays.len()] % jitter;
+            let (own, merged): (Vec<_>, Vec<_>) = (0..300).partition(|scrape| (scrape % every == 1) == (seed % 2 == 0));
+            let later = pushed(source, (300..400).map(|scrape| time(&scrape)));
             let chunks = vec![pushed(None, merged.iter().map(time)), pushed(source, own.iter().map(time)), later];
-            assert_eq!(read(chunks, "").len(), 200, "{source:?} {every} {is_merged_sparse}");
+            assert_eq!(read(chunks, "").len(), 400, "{source:?} {every} {seed}");
         }
     }
+    let time = |scrape: &i64| scrape * 30_000 + 123;
     let beside = |times: Vec<i64>| {
         let merged = pushed(None, (0..60).map(|scrape| time(&scrape)));
         read(vec![merged, pushed(unlabelled, times.into_iter())], "").len()
