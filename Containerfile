@@ -1,12 +1,12 @@
 # Builds the same image as `./justw image` with a container engine: podman build --tag farview .
 #
 # For several architectures: podman build --platform linux/amd64,linux/arm64 --manifest farview .
-FROM docker.io/library/node:24-bookworm AS ui
+FROM docker.io/library/node:26-bookworm AS ui
 WORKDIR /ui
 COPY services/query/ui .
 RUN npm ci && npm run build
 
-FROM docker.io/library/rust:1.95-bookworm AS build
+FROM docker.io/library/rust:1.100-bookworm AS build
 WORKDIR /source
 COPY . .
 COPY --from=ui /ui/dist services/query/ui/dist

@@ -33,7 +33,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             .inspect_err(|error| {
                 println!(
                     "cargo::warning=this binary will have no web UI: {error}. \
-                     Install Node.js 20.19 or newer with npm to include it."
+                     Install Node.js 26 or newer with npm to include it."
                 );
             })
             .ok()
