@@ -9,7 +9,7 @@ use farview_testkit::ports::free;
 use farview_testkit::s3::{Fault, S3Server};
 use farview_testkit::seed;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;

@@ -138,18 +138,28 @@ fn failing_services_do_not_break_the_scripts_of_the_package() {
     }
 }
 
+/// Returns the folder of a compiled crate in a checkout. `unit` is its name and its hash.
+fn unit_folder(unit: &str) -> PathBuf {
+    Path::new("target/debug/build").join(unit.replace('-', "/"))
+}
+
+/// Returns the library of a compiled crate in a checkout.
+fn library(unit: &str) -> PathBuf {
+    unit_folder(unit).join(format!("out/lib{unit}.rmeta"))
+}
+
 /// Creates a checkout with the given compiled crates. Their libraries have different contents, as after separate builds.
 fn checkout(dir: &Path, name: &str, crates: &[&str]) -> PathBuf {
     let root = dir.join(name);
     std::fs::create_dir_all(root.join("integration/tools")).unwrap();
     std::fs::copy(repository().join("integration/tools/crates"), root.join("integration/tools/crates")).unwrap();
     for unit in crates {
-        let fingerprint = root.join("target/debug/.fingerprint").join(unit);
+        let fingerprint = root.join(unit_folder(unit)).join("fingerprint");
         std::fs::create_dir_all(&fingerprint).unwrap();
-        std::fs::create_dir_all(root.join("target/debug/deps")).unwrap();
+        std::fs::create_dir_all(root.join(unit_folder(unit)).join("out")).unwrap();
         std::fs::write(fingerprint.join("lib"), "").unwrap();
         std::fs::write(fingerprint.join("lib.json"), "").unwrap();
-        std::fs::write(root.join(format!("target/debug/deps/lib{unit}.rmeta")), name).unwrap();
+        std::fs::write(root.join(library(unit)), name).unwrap();
     }
     root
 }
@@ -168,9 +178,9 @@ fn cached_crates_fit_together() {
     crates(&checkout(dir.path(), "second", &[url, store]), "save");
     let third = checkout(dir.path(), "third", &[]);
     crates(&third, "restore");
-    let restored = std::fs::read_dir(third.join("target/debug/deps")).unwrap();
-    let contents: Vec<String> = restored.map(|entry| std::fs::read_to_string(entry.unwrap().path()).unwrap()).collect();
-    assert_eq!(contents, ["second", "second"], "`store` only works with the `url` of the same build");
+    let contents =
+        [url, http, store].map(|unit| std::fs::read_to_string(third.join(library(unit))).unwrap_or_default());
+    assert_eq!(contents, ["second", "", "second"], "`store` only works with the `url` of the same build");
 }
 
 #[test]
@@ -192,12 +202,12 @@ fn crates_of_the_workspace_are_compiled_again_after_changes() {
         let path = root.join("clippy.toml").display().to_string();
         [&(path.len() as u32).to_le_bytes(), path.as_bytes()].concat()
     };
-    let list = Path::new("target/debug/.fingerprint").join(unit).join("dep-lib");
+    let list = unit_folder(unit).join("fingerprint/dep-lib");
     std::fs::write(first.join(&list), dependency(&first)).unwrap();
     crates(&first, "save-all");
     crates(&second, "restore");
 
-    assert!(second.join(format!("target/debug/deps/lib{unit}.rmeta")).exists());
+    assert!(second.join(library(unit)).exists());
     let age = |file: &str| second.join(file).metadata().unwrap().modified().unwrap().elapsed().unwrap().as_secs();
     assert!(age("same.rs") >= year && age("changed.rs") < year / 2, "cargo compares the times");
     assert_eq!(std::fs::read(second.join(list)).unwrap(), dependency(&second));

@@ -7,7 +7,7 @@ use farview_model::{CounterResetHint, FloatHistogram, Labels, STALE_NAN_BITS, Sp
 use farview_series::{AggrChunk, ChunkData};
 use farview_tsdb::Chunk;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use super::data::{LENGTH, START};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::fmt;
 
 /// A query with its evaluation time.

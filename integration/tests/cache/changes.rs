@@ -16,7 +16,7 @@ use farview_workload::Mesh;
 use farview_workload::blocks::windows;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::cell::Cell;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};

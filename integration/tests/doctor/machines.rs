@@ -50,7 +50,7 @@ async fn the_clock_of_prometheus_is_compared() {
 async fn tls_on_one_side_and_a_certificate_that_expires_are_found() {
     let stage = Stage::new();
     let authority = Authority::new().unwrap();
-    let day = jiff::Zoned::now().date() + 3.days();
+    let day = jiff::ZonedDateTime::now().date() + 3.days();
     let identity = authority.issue_until("store.test", day).unwrap();
     let server = [
         format!("--grpc-server-tls-cert={}", stage.file("cert", identity.cert)),

@@ -17,7 +17,7 @@ use farview_model::{Labels, Series, TimeRange};
 use farview_testkit::poll;
 use farview_workload::{DAY, REQUESTS};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use stage::{MINUTE, START, Stage, ask, graph};
 use std::collections::BTreeSet;
 

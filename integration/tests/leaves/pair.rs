@@ -6,7 +6,7 @@ use farview_integration::scrapes::{self, RECEIVER, Scrapes};
 use farview_model::Labels;
 use farview_testkit::prometheus::{Prometheus, Version};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 
 fn labels(name: &str, instance: &str, job: &str, code: &str) -> Labels {

@@ -3,7 +3,7 @@
 use super::*;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const QUERIES: usize = 200;
 /// Bounds for results that are those of five minutes instead of one time or a shorter range.

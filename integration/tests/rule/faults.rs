@@ -9,7 +9,7 @@ use farview_testkit::dns::DnsServer;
 use farview_testkit::prometheus::{Prometheus, Version};
 use farview_testkit::{poll, until};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

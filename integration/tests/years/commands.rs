@@ -22,7 +22,7 @@ use farview_block::{BlockId, Inventory};
 use farview_model::time::rfc3339_seconds;
 use model::Model;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tempfile::TempDir;

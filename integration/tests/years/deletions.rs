@@ -8,7 +8,7 @@ use crate::world::World;
 use farview_block::BlockId;
 use farview_block::deletions::{self, FINISHED, OPEN, Request};
 use farview_model::{Deletion, MatchOp, Matcher, TimeRange};
-use rand::Rng;
+use rand::RngExt;
 
 /// Time between two deletions, ms.
 const INTERVAL: i64 = 9 * DAY;

@@ -9,7 +9,7 @@ use crate::world::{CLUSTERS, LONGEST_FAULT, World};
 use crate::{DAY, HOUR, MINUTE};
 use farview_block::inventory::garbage::Policy;
 use farview_block::{BlockKind, Inventory, MarkFile, NoCompactMark, change};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
 
 impl World {
@@ -140,7 +140,7 @@ impl World {
             if change == 0 {
                 return format!("{name} is removed");
             }
-            earlier = Some(member).filter(|_| self.random.random());
+            earlier = self.random.random::<bool>().then_some(member);
         }
         let members = if is_store {
             self.services.add_store(earlier).await;

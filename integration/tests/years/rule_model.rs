@@ -5,7 +5,7 @@ use farview_model::{Labels, Samples, TimeRange};
 use farview_series::{AggrChunk, ChunkSeries};
 use farview_storeapi::{Component, EndpointInfo, StoreInfo, TsdbInfo};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 pub(crate) const CLUSTERS: [&str; 3] = ["east", "west", "edge"];
 /// The position of the cluster that pushes its samples. The others have sidecars.

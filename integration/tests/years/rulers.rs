@@ -15,7 +15,7 @@ use crate::{DAY, HOUR, MINUTE, temporary_folder};
 use anyhow::{Context, ensure};
 use farview_model::time::rfc3339;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

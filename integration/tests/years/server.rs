@@ -10,7 +10,7 @@ use crate::{DAY, HOUR};
 use farview_block::{BlockMeta, Shipper, ShipperConfig, ShipperMetrics, Source};
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{Component, EndpointInfo, Extent, Holding, StoreInfo, TsdbInfo};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use std::sync::Arc;

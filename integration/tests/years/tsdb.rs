@@ -7,7 +7,7 @@ use farview_integration::blocks;
 use farview_model::TimeRange;
 use farview_series::ChunkSeries;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;

@@ -21,7 +21,7 @@ use farview_model::TimeRange;
 use farview_model::time::rfc3339;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::sync::Arc;

@@ -52,7 +52,7 @@ impl ServersConfig {
     pub(crate) fn from_flag(text: &str, dns_port: u16) -> anyhow::Result<Self> {
         let text = text.trim();
         let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
-        let (outer, scheme) = scheme.rsplit_once('+').map_or(("", scheme), |parts| parts);
+        let (outer, scheme) = scheme.rsplit_once('+').unwrap_or(("", scheme));
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let (user, address) = authority.rsplit_once('@').unwrap_or(("", authority));
         if user.is_empty() && path.contains('@') && redact_url(text) != text {

@@ -198,14 +198,14 @@ async fn invalid_server() -> std::net::SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
-        for turn in 0.. {
+        for turn in (0..7).cycle() {
             let (mut socket, _) = listener.accept().await.unwrap();
             tokio::spawn(async move {
                 let mut request = vec![0; 64 << 10];
                 while let Ok(len @ 1..) = socket.read(&mut request).await {
                     let text = String::from_utf8_lossy(&request[..len]).into_owned();
                     let name = text.split_whitespace().nth(1).unwrap_or_default();
-                    let answer = match turn % 7 {
+                    let answer = match turn {
                         0 => format!("VALUE {name} 0 20\r\nthis is not what you\r\nEND\r\n"),
                         1 => format!("VALUE {name} 0 99999999999\r\n"),
                         2 => "VALUE another 0 1\r\nx\r\nEND\r\n".to_owned(),

@@ -7,7 +7,7 @@ use crate::{DAY, HOUR};
 use anyhow::{Context, ensure};
 use farview_model::TimeRange;
 use farview_model::time::rfc3339;
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeMap;
 
 fn lacks_data(answer: &Answer) -> bool {

@@ -11,7 +11,7 @@ use farview_localblock::LocalBlockWriter;
 use farview_model::time::rfc3339;
 use farview_model::{Labels, Samples, TimeRange};
 use farview_series::AggrChunk;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use std::collections::BTreeSet;
 

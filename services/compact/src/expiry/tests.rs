@@ -8,7 +8,7 @@ use farview_block::{BlockId, FetchedBlock};
 use farview_objstore::Object;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -6,7 +6,7 @@ use farview_block::{BlockId, FetchedBlock};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ impl Choice {
         for blocks in windows.into_values().filter(|blocks| blocks.len() > 1) {
             let count = random.random_range(2..4);
             let mut inputs: Vec<FetchedBlock> =
-                blocks.choose_multiple(&mut *random, count).map(|block| (*block).clone()).collect();
+                blocks.sample(&mut *random, count).map(|block| (*block).clone()).collect();
             inputs.sort_by_key(|block| (block.meta.min_time, block.meta.ulid));
             let labels = labels(&inputs[0].meta).clone();
             plans.push(Plan {

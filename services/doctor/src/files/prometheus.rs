@@ -63,7 +63,7 @@ pub(super) fn standalone(text: &str, origin: &str) -> anyhow::Result<Option<Prom
         .for_each(|value| *value = format!("{value} in {origin}"));
     let keys: BTreeMap<String, serde::de::IgnoredAny> = yaml::from_str(text, origin)?;
     let is_part = keys.keys().all(|key| key == "scrape_configs") && !origin.contains("prometheus.");
-    Ok(Some(prometheus).filter(|_| !is_part))
+    Ok((!is_part).then_some(prometheus))
 }
 
 /// Returns the values of the flags in the arguments of Prometheus.

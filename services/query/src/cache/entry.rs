@@ -133,7 +133,7 @@ impl Entry {
     pub(super) fn series(&self, step: i64) -> Option<Vec<Series>> {
         let decode = |bytes: &Bytes| {
             let StoredSeries { labels, steps, values, histograms } = StoredSeries::decode(&bytes[..]).ok()?;
-            let labels = Labels::from_sorted(labels.chunks_exact(2).map(|pair| (&*pair[0], &*pair[1])))?;
+            let labels = Labels::from_sorted(labels.as_chunks().0.iter().map(|[name, value]| (&**name, &**value)))?;
             (steps.len() == values.len()).then(|| Series {
                 labels,
                 timestamps: steps.iter().map(|k| self.first.saturating_add(step.saturating_mul((*k).into()))).collect(),

@@ -628,16 +628,16 @@ fn rules_wait_for_a_target_that_only_the_silent_twin_has_unless_it_is_that_agent
 fn the_backlog_of_a_twin_is_late_only_if_the_other_agent_lacks_one_of_its_scrapes() {
     for (of_b, [up_of_a, up_of_b], first) in [
         (vec![], [1.0, 1.0], Some(35)),
-        (vec![35..=50], [1.0, 0.0], Some(35)),
-        (vec![35..=40], [1.0, 1.0], Some(42)),
-        (vec![35..=40, 46..=50], [0.0, 0.0], Some(41)),
-        (vec![35..=50], [0.0, 0.0], None),
-        (vec![36..=50], [1.0, 1.0], None),
+        (vec![(35, 50)], [1.0, 0.0], Some(35)),
+        (vec![(35, 40)], [1.0, 1.0], Some(42)),
+        (vec![(35, 40), (46, 50)], [0.0, 0.0], Some(41)),
+        (vec![(35, 50)], [0.0, 0.0], None),
+        (vec![(36, 50)], [1.0, 1.0], None),
     ] {
         let head = silent_twin();
         let deliveries = deliveries();
-        for scrapes in of_b.clone() {
-            add_series(&head, ["b", "west", "up", "new"], minutes(scrapes), up_of_b);
+        for &(from, until) in &of_b {
+            add_series(&head, ["b", "west", "up", "new"], minutes(from..=until), up_of_b);
         }
         for _ in 0..3 {
             assert_eq!(announced(&deliveries, &head, 50 * MINUTE).unwrap().backlog_after, None);

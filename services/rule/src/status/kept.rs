@@ -75,8 +75,8 @@ impl Kept {
                 break;
             }
             self.samples -= first.samples.len();
-            self.lost_until = self.lost_until.max(Some(first.t).filter(|_| is_behind && !first.is_provisional));
-            self.removed_until = self.removed_until.max(Some(first.t).filter(|_| !first.is_provisional));
+            self.lost_until = self.lost_until.max((is_behind && !first.is_provisional).then_some(first.t));
+            self.removed_until = self.removed_until.max((!first.is_provisional).then_some(first.t));
             self.evaluations.pop_front();
         }
     }

@@ -63,7 +63,7 @@ impl EarlySync {
         let now = self.bucket.now();
         let interval = if has_thanos { READ_INTERVAL_BESIDE_THANOS } else { READ_INTERVAL };
         let claim = |tried: i64| (tried > 0 && (now - tried).abs() >= interval).then_some(now);
-        if self.state.tried.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_ok() {
+        if self.state.tried.try_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_ok() {
             tokio::spawn(self.clone().try_read_flushed());
         }
     }

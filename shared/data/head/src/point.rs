@@ -92,7 +92,7 @@ pub(crate) fn histogram(data: &[u8]) -> Result<FloatHistogram, RecordError> {
         negative_spans: data.list(span)?,
         positive_buckets: data.list(Reader::float)?,
         negative_buckets: data.list(Reader::float)?,
-        custom_values: Some(data.list(Reader::float)?).filter(|_| schema == CUSTOM_BUCKETS_SCHEMA).map(Into::into),
+        custom_values: (schema == CUSTOM_BUCKETS_SCHEMA).then_some(data.list(Reader::float)?).map(Into::into),
     };
     histogram.validate().map_err(|_| RecordError("a histogram is not valid"))?;
     Ok(histogram)

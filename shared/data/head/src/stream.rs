@@ -46,7 +46,7 @@ struct Series {
     /// Its position in [`Content::sets`].
     labels: usize,
     slot: u8,
-    runs: SmallVec<[Run; 1]>,
+    runs: SmallVec<Run, 1>,
 }
 
 impl Series {

@@ -159,7 +159,7 @@ impl Labels {
     pub fn without_pairs<'a>(&'a self, mut drop: impl FnMut(&'a str, &'a str) -> bool) -> Self {
         let packed = &*self.0;
         // Copy the remaining labels in runs of packed labels. Usually there is only one run.
-        let mut runs: SmallVec<[&str; 8]> = SmallVec::new();
+        let mut runs: SmallVec<&str, 8> = SmallVec::new();
         let mut rest = packed;
         let mut run = 0;
         while let Some((before, name)) = Some(rest).zip(take_text(&mut rest)) {

@@ -98,7 +98,7 @@ pub(crate) fn combine_chunks(
 
 /// Appends the samples of a source to `out` if it is known and has only raw floats in chunks that do not overlap.
 /// Returns the indices at which the chunks end.
-fn read_floats(list: &List<'_>, out: &mut Samples) -> Result<Option<SmallVec<[usize; 32]>>, ChunkError> {
+fn read_floats(list: &List<'_>, out: &mut Samples) -> Result<Option<SmallVec<usize, 32>>, ChunkError> {
     let floats = |chunk: &&AggrChunk| matches!(&chunk.data, ChunkData::Raw(raw) if raw.encoding.is_float());
     let is_disjoint = list.chunks.windows(2).all(|pair| pair[0].maxt < pair[1].mint);
     if list.source.is_none() || !is_disjoint || !list.chunks.iter().all(floats) {

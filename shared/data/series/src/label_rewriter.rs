@@ -174,7 +174,7 @@ impl LabelRewriter {
 
     /// Returns the source of a series from which own labels were removed.
     fn source_of(&mut self, lost: &Labels) -> Option<Arc<Source>> {
-        let source = Some(&self.source).filter(|_| !lost.is_empty())?;
+        let source = (!lost.is_empty()).then_some(&self.source)?;
         let replica = source.replica_with(lost, &self.merged);
         if self.last_source.as_ref().is_none_or(|last| last.replica != replica) {
             self.last_source = Some(Arc::new(Source { replica, ..Source::clone(source) }));

@@ -193,10 +193,9 @@ impl Reader<'_> {
                 break Ok(());
             }
             let word = peek(bytes, at);
-            let found;
-            if word >> 63 == 0 {
+            let found = if word >> 63 == 0 {
                 at += 1;
-                found = value;
+                value
             } else if word >> 62 == 0b10 {
                 at += 3;
                 let xor = if word >> 61 & 1 == 0 {
@@ -206,30 +205,29 @@ impl Reader<'_> {
                 };
                 let Some(xor) = xor else { break Err(Fault::End) };
                 value ^= xor;
-                found = value;
+                value
             } else if word >> 59 == 0b11111 {
                 at += 5;
-                found = STALE_NAN_BITS;
+                STALE_NAN_BITS
             } else {
                 let change;
-                let rest;
-                if word >> 61 == 0b110 {
+                let rest = if word >> 61 == 0b110 {
                     change = (word << 3) as i64 >> (64 - 13);
                     at += 16;
-                    rest = (word << 16, MIN_PEEKED - 16);
+                    (word << 16, MIN_PEEKED - 16)
                 } else {
                     let len;
                     (change, len) = long_change(bytes, at, word);
                     at += len;
-                    rest = (peek(bytes, at), MIN_PEEKED);
-                }
+                    (peek(bytes, at), MIN_PEEKED)
+                };
                 delta = delta.wrapping_add(change);
                 if order.next(t, delta).is_none() {
                     break Err(Fault::Order);
                 }
                 let Some(next) = field(bytes, &mut at, rest, &mut value, &mut window) else { break Err(Fault::End) };
-                found = next;
-            }
+                next
+            };
             let Some(next) = t.checked_add(delta) else { break Err(Fault::Order) };
             if FIELDS {
                 let mut bits = BitReader { bytes, at };

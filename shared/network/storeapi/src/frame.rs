@@ -287,7 +287,7 @@ fn time_len(time: i64) -> usize {
 }
 
 /// Returns the field number and data of each chunk in an aggregate chunk.
-fn parts(chunk: &AggrChunk) -> SmallVec<[(u8, &Chunk); 5]> {
+fn parts(chunk: &AggrChunk) -> SmallVec<(u8, &Chunk), 5> {
     match &chunk.data {
         ChunkData::Raw(raw) => SmallVec::from_iter([(3, raw)]),
         ChunkData::Aggregated(a) => {
@@ -318,7 +318,7 @@ fn put_labels(out: &mut BytesMut, labels: &Labels) {
 
 /// Encodes labels as changes to the previous ones. Returns false, and writes nothing, if they have other names.
 fn put_changes(out: &mut BytesMut, previous: &Labels, labels: &Labels) -> bool {
-    let mut changes: SmallVec<[(u64, &str); 8]> = SmallVec::new();
+    let mut changes: SmallVec<(u64, &str), 8> = SmallVec::new();
     if !previous.changes_to(labels, |index, value| changes.push(((index as u64 + 1) << 3 | 2, value))) {
         return false;
     }

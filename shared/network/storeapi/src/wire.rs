@@ -35,7 +35,7 @@ pub enum Field {
 }
 
 /// The start and end of each label of a series within its frame.
-pub type LabelFields = SmallVec<[(usize, usize); 40]>;
+pub type LabelFields = SmallVec<(usize, usize), 40>;
 
 impl<'a> Cursor<'a> {
     /// Creates a cursor for a message that is the whole frame.
@@ -151,7 +151,7 @@ pub struct LabelsDecoder {
     fields: LabelFields,
 }
 
-type Changes<'a> = SmallVec<[(usize, &'a str); 8]>;
+type Changes<'a> = SmallVec<(usize, &'a str), 8>;
 
 impl LabelsDecoder {
     /// Decodes the labels of a series, given their fields.
@@ -163,7 +163,7 @@ impl LabelsDecoder {
             self.template.replace(changes);
         } else {
             let pairs = fields.iter().map(|(start, end)| series.within(*start, *end).label());
-            let pairs: SmallVec<[_; 40]> = pairs.collect::<Result<_, _>>()?;
+            let pairs: SmallVec<_, 40> = pairs.collect::<Result<_, _>>()?;
             if !self.template.reset(pairs.iter().copied()) {
                 *self = Self::default();
                 let reason = "the labels of a series are not sorted by name, or a name occurs twice";

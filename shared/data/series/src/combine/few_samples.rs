@@ -48,9 +48,9 @@ fn shortest_distance(list: &List<'_>) -> Option<i64> {
 }
 
 /// Returns the distances between the ends of all chunks, in ms.
-fn distances(lists: &[List<'_>]) -> SmallVec<[i64; 8]> {
+fn distances(lists: &[List<'_>]) -> SmallVec<i64, 8> {
     let chunks = lists.iter().flat_map(|list| &list.chunks);
-    let mut ends = SmallVec::<[i64; 8]>::from_iter(chunks.flat_map(|chunk| [chunk.mint, chunk.maxt]));
+    let mut ends = SmallVec::<i64, 8>::from_iter(chunks.flat_map(|chunk| [chunk.mint, chunk.maxt]));
     ends.sort_unstable();
     ends.dedup();
     ends.array_windows().map(|[a, b]| b.saturating_sub(*a)).collect()

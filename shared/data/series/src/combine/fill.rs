@@ -179,7 +179,7 @@ impl Filling<'_, '_> {
     ///
     /// That source has then missed no scrape, and the series would have one sample more than any replica.
     fn remove_last_scrape(&mut self, first: usize, due: i64) {
-        let chosen = SmallVec::<[_; 2]>::from_iter(self.chosen(first).take(2));
+        let chosen = SmallVec::<_, 2>::from_iter(self.chosen(first).take(2));
         if matches!(chosen[..], [(t, false), (_, true)] if t < due) {
             self.runs[first].range.start += 1;
             if self.runs[first].range.is_empty() {

@@ -6,7 +6,7 @@ use super::other_scrapes;
 use crate::{AggrChunk, Reading};
 use farview_model::{Samples, TimeRange, vectorized};
 use farview_tsdb::ChunkError;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::ops::Range;
 
 /// Maximum number of [`Lane::limits`] that count for one time.
@@ -43,7 +43,7 @@ pub(crate) struct Lane<'a> {
 struct Segment<'a> {
     mint: i64,
     maxt: i64,
-    chunks: SmallVec<[&'a AggrChunk; 1]>,
+    chunks: SmallVec<&'a AggrChunk, 1>,
     read: Option<Decoded>,
 }
 
@@ -79,7 +79,7 @@ impl<'a> Lane<'a> {
                     last.maxt = last.maxt.max(maxt);
                     last.chunks.push(chunk);
                 }
-                None => segments.push(Segment { mint, maxt, chunks: smallvec![*chunk], read: None }),
+                None => segments.push(Segment { mint, maxt, chunks: SmallVec::from([*chunk]), read: None }),
             }
         }
         Self {
@@ -187,7 +187,7 @@ impl<'a> Lane<'a> {
         let end = position.at + 2 + MAX_DISTANCES;
         if own.start + MAX_DISTANCES <= position.at && end <= own.end {
             return Ok((
-                Times::from_slice(&self.columns.samples.timestamps[position.at - MAX_DISTANCES..end]),
+                Times::from(&self.columns.samples.timestamps[position.at - MAX_DISTANCES..end]),
                 MAX_DISTANCES,
             ));
         }
@@ -196,7 +196,7 @@ impl<'a> Lane<'a> {
         for segment in (0..=position.segment).rev() {
             let all = self.times(segment)?;
             let earlier = &all[..all.partition_point(|time| *time < t)];
-            times.insert_from_slice(0, &earlier[earlier.len().saturating_sub(MAX_DISTANCES - times.len())..]);
+            times.splice(..0, earlier[earlier.len().saturating_sub(MAX_DISTANCES - times.len())..].iter().copied());
             if times.len() == MAX_DISTANCES {
                 break;
             }
@@ -206,7 +206,7 @@ impl<'a> Lane<'a> {
         for segment in position.segment..self.segments.len() {
             let all = self.times(segment)?;
             let later = &all[all.partition_point(|time| *time < t)..];
-            times.extend_from_slice(&later[..later.len().min(end - times.len())]);
+            times.extend(&later[..later.len().min(end - times.len())]);
             if times.len() == end {
                 break;
             }
@@ -300,7 +300,7 @@ impl<'a> Lane<'a> {
     pub(super) fn next(
         &mut self,
         position: Option<Position>,
-    ) -> Result<(SmallVec<[Position; 2]>, Option<Position>), ChunkError> {
+    ) -> Result<(SmallVec<Position, 2>, Option<Position>), ChunkError> {
         let mut markers = SmallVec::new();
         let mut next = self.step(position)?;
         while let Some(position) = next.filter(|position| is_stale_marker(self.columns.value(position.at))) {
@@ -361,7 +361,7 @@ impl<'a> Lane<'a> {
     }
 
     /// Returns all samples from `from` to `to`, including stale markers, as ranges of the columns.
-    pub(super) fn slices(&mut self, from: i64, to: i64) -> Result<SmallVec<[Range<usize>; 2]>, ChunkError> {
+    pub(super) fn slices(&mut self, from: i64, to: i64) -> Result<SmallVec<Range<usize>, 2>, ChunkError> {
         let mut slices = SmallVec::new();
         let first = self.segments.partition_point(|segment| segment.maxt < from);
         for segment in first..self.segments.len() {
@@ -450,7 +450,7 @@ pub(super) fn median_distance(times: &[i64]) -> i64 {
     if distances.clone().filter(|distance| *distance == usual).count() * 2 > distances.len() {
         return usual;
     }
-    *distances.collect::<SmallVec<[i64; 128]>>().select_nth_unstable(middle).1
+    *distances.collect::<SmallVec<i64, 128>>().select_nth_unstable(middle).1
 }
 
 /// Returns the median distance of the samples of a raw chunk, in ms; `None` if there are too few.

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 /// Chunks of one source, sorted by mint.
 #[derive(Debug)]
 pub(crate) struct List<'a> {
-    pub(crate) chunks: SmallVec<[&'a AggrChunk; 16]>,
+    pub(crate) chunks: SmallVec<&'a AggrChunk, 16>,
     /// `None` if the origin is unknown. The chunks may then belong to several replicas.
     pub(crate) source: Option<&'a Source>,
     /// Resolution of the data, in ms; 0 for raw samples.

@@ -10,7 +10,7 @@ pub(super) const MAX_DISTANCES: usize = 16;
 const REACH: i64 = 4 * 60_000;
 
 /// Room for a sample, the next one, and those on both sides.
-pub(super) type Times = SmallVec<[i64; 2 * MAX_DISTANCES + 2]>;
+pub(super) type Times = SmallVec<i64, { 2 * MAX_DISTANCES + 2 }>;
 
 /// Returns the samples whose distances are near the one that follows the sample at the index `at`; `None` if there are too few.
 #[inline(always)]

@@ -8,8 +8,8 @@ use smallvec::SmallVec;
 use std::cmp::Ordering;
 
 /// Groups chunks, which must be sorted by mint, by source and orders the groups by preference.
-pub(crate) fn lists<'a>(chunks: impl Iterator<Item = &'a AggrChunk>) -> SmallVec<[List<'a>; 4]> {
-    let mut lists: SmallVec<[List<'a>; 4]> = SmallVec::new();
+pub(crate) fn lists<'a>(chunks: impl Iterator<Item = &'a AggrChunk>) -> SmallVec<List<'a>, 4> {
+    let mut lists: SmallVec<List<'a>, 4> = SmallVec::new();
     let mut unknown: Vec<&AggrChunk> = Vec::new();
     for chunk in chunks {
         let Some(source) = chunk.source.as_deref() else {

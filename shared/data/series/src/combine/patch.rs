@@ -36,7 +36,7 @@ impl Floats<'_> {
 
     /// Returns the indices of the samples before a gap, each with the scrape interval. Returns `None` if an interval is unknown or there are too many
     /// gaps.
-    fn gaps(&self) -> Option<SmallVec<[(usize, i64); MAX_GAPS]>> {
+    fn gaps(&self) -> Option<SmallVec<(usize, i64), MAX_GAPS>> {
         let mut gaps = SmallVec::new();
         for number in 0..self.ends.len() {
             let chunk = self.chunk(number)?;
@@ -119,7 +119,7 @@ pub(super) fn fill_gaps(
         return Ok(false);
     }
     let mut found = Samples::default();
-    let mut patches: SmallVec<[(usize, Range<usize>); MAX_GAPS]> = SmallVec::new();
+    let mut patches: SmallVec<(usize, Range<usize>), MAX_GAPS> = SmallVec::new();
     for (at, interval) in gaps {
         let near = interval / 2 + 1;
         let from = first.timestamps[at] + near;

@@ -141,13 +141,13 @@ fn origin_of_chunks((first, second): (&AggrChunk, &AggrChunk)) -> Origin {
 
 fn origin<'a>(first: &List<'a>, second: &List<'a>) -> Origin {
     let all =
-        SmallVec::<[Origin; MAX_COMPARED]>::from_iter(overlaps(first, second).take(MAX_COMPARED).map(origin_of_chunks));
+        SmallVec::<Origin, MAX_COMPARED>::from_iter(overlaps(first, second).take(MAX_COMPARED).map(origin_of_chunks));
     let is_frequent = |origin: &Origin| all.iter().filter(|one| *one == origin).count() * 4 > all.len();
     [Origin::TwoServers, Origin::Either].into_iter().find(is_frequent).unwrap_or(Origin::OneSender)
 }
 
 /// Unites the sources of each sender.
-pub(super) fn unite(lists: &mut SmallVec<[List<'_>; 4]>) {
+pub(super) fn unite(lists: &mut SmallVec<List<'_>, 4>) {
     // The receivers of Farview have no such label. They take turns with those of Thanos during a move.
     let are_labelled = |first: &List<'_>, second: &List<'_>| has_receiver_label(first) && has_receiver_label(second);
     unite_if(lists, |own, other| match origin(own, other) {
@@ -162,7 +162,7 @@ pub(super) fn unite(lists: &mut SmallVec<[List<'_>; 4]>) {
 }
 
 /// Moves the chunks of each source to the first one that may have the same sender, which gets the preferred labels of both.
-fn unite_if<'a>(lists: &mut SmallVec<[List<'a>; 4]>, origin: impl Fn(&List<'a>, &List<'a>) -> Origin) {
+fn unite_if<'a>(lists: &mut SmallVec<List<'a>, 4>, origin: impl Fn(&List<'a>, &List<'a>) -> Origin) {
     for at in (1..lists.len()).rev() {
         let own = &lists[at];
         let candidates = lists[..at].iter().enumerate().filter(|(_, other)| have_one_sender(own, other));
@@ -203,7 +203,7 @@ fn origin_beside_merged<'a>(own: &List<'a>, merged: &List<'a>) -> Origin {
 
 /// Moves late samples and shares to the chunks of unknown origin between whose samples they lie. These chunks can come from a block in which
 /// a compactor has merged receivers, and has removed their label.
-pub(super) fn unite_with_merged(lists: &mut SmallVec<[List<'_>; 4]>) {
+pub(super) fn unite_with_merged(lists: &mut SmallVec<List<'_>, 4>) {
     for at in (0..lists.len()).rev() {
         let own = &lists[at];
         let is_merged = |number: &usize| lists[*number].source.is_none() && lists[*number].resolution == 0;

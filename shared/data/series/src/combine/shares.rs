@@ -124,18 +124,18 @@ fn label_count(list: &List<'_>) -> Option<usize> {
 }
 
 /// Moves the chunks of a source to each source that has another share or a copy of its samples, and at least as many replica labels.
-pub(super) fn unite<'a>(lists: &mut SmallVec<[List<'a>; 4]>) {
+pub(super) fn unite<'a>(lists: &mut SmallVec<List<'a>, 4>) {
     let is_only = |own: &List<'_>| {
         let replica = own.source.map(|source| &source.replica);
         let mut peers = lists.iter().filter(|other| label_count(other) == label_count(own));
         peers.all(|other| other.source.map(|source| &source.replica) == replica)
     };
     let is_mixed = lists.windows(2).any(|pair| label_count(&pair[0]) != label_count(&pair[1]));
-    let are_only: SmallVec<[bool; 4]> = lists.iter().map(|own| is_mixed && is_only(own)).collect();
+    let are_only: SmallVec<bool, 4> = lists.iter().map(|own| is_mixed && is_only(own)).collect();
     for at in (0..lists.len()).rev() {
         let own = &lists[at];
         let Some((count, source)) = label_count(own).zip(own.source) else { continue };
-        let mut others = SmallVec::<[(usize, bool); 4]>::new();
+        let mut others = SmallVec::<(usize, bool), 4>::new();
         for (number, other) in lists.iter().enumerate() {
             let is_peer = label_count(other) == Some(count);
             // The two servers of a pair must not end up in one source, even if they scrape at the same times.
@@ -162,7 +162,7 @@ pub(super) fn unite<'a>(lists: &mut SmallVec<[List<'a>; 4]>) {
         let chunks = own.chunks.clone();
         for (other, has_shares) in others {
             lists[other].has_shares |= has_shares;
-            lists[other].chunks.extend_from_slice(&chunks);
+            lists[other].chunks.extend(&chunks);
             lists[other].chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
         }
         lists.remove(at);
@@ -171,7 +171,7 @@ pub(super) fn unite<'a>(lists: &mut SmallVec<[List<'a>; 4]>) {
 
 /// Gives a source without labels to the raw chunks of unknown origin that overlap those of a receiver of Thanos. The compactor has merged
 /// them from the blocks of Farview's receivers, so they may be the other shares.
-pub(super) fn label_merged(lists: &mut SmallVec<[List<'_>; 4]>) {
+pub(super) fn label_merged(lists: &mut SmallVec<List<'_>, 4>) {
     let mut unknown = (0..lists.len()).filter(|at| lists[*at].source.is_none() && lists[*at].resolution == 0);
     let (Some(at), None) = (unknown.next(), unknown.next()) else { return };
     let receivers = lists.iter().filter(|list| label_count(list) > Some(0) && list.is_of_thanos_receiver());

@@ -82,7 +82,7 @@ fn has_both_kinds(chunks: &[AggrChunk]) -> bool {
 
 /// Returns the sources that have raw chunks which overlap, such as those of late samples.
 fn sources_with_overlaps(chunks: &[AggrChunk]) -> Vec<Arc<Source>> {
-    let mut ends = SmallVec::<[(&Arc<Source>, i64); 4]>::new();
+    let mut ends = SmallVec::<(&Arc<Source>, i64), 4>::new();
     let mut found: Vec<Arc<Source>> = Vec::new();
     for chunk in chunks.iter().filter(|chunk| !chunk.is_downsampled()) {
         let Some(source) = &chunk.source else { continue };

@@ -59,7 +59,7 @@ fn the_last_window_of_a_chunk_has_the_timestamp_of_its_end() {
             for end in [599_999, 850_000, 899_998] {
                 assert_eq!(times(func, dedup, TimeRange::new(end - 299_999, end)), [599_999], "{func}");
             }
-            assert_eq!(times(func, dedup, TimeRange::new(540_000, 599_998)), [], "{func}");
+            assert_eq!(times(func, dedup, TimeRange::new(540_000, 599_998)), [0; 0], "{func}");
         }
     }
     let range = whole_windows(TimeRange::new(599_999, 899_998), 300_000);

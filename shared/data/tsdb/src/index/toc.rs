@@ -55,8 +55,8 @@ impl Toc {
         let mut out = [0; TOC_LEN];
         let fields =
             [self.symbols, self.series, self.label_indices, self.label_index_table, self.postings, self.postings_table];
-        for (slot, field) in out.chunks_exact_mut(8).zip(fields) {
-            slot.copy_from_slice(&field.to_be_bytes());
+        for (slot, field) in out.as_chunks_mut().0.iter_mut().zip(fields) {
+            *slot = field.to_be_bytes();
         }
         let checksum = crate::format::crc32c(&out[..TOC_LEN - 4]);
         out[TOC_LEN - 4..].copy_from_slice(&checksum.to_be_bytes());

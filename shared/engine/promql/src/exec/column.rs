@@ -1,17 +1,17 @@
 //! The samples of a series at each step of a grid, stored in columns.
 
 use farview_model::{FloatHistogram, Labels};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::ops::Range;
 use std::sync::Arc;
 
 /// A set of steps.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Bits(SmallVec<[u64; 2]>);
+pub(crate) struct Bits(SmallVec<u64, 2>);
 
 impl Bits {
     pub(crate) fn none(len: usize) -> Self {
-        Self(smallvec![0; len.div_ceil(64)])
+        Self(std::iter::repeat_n(0, len.div_ceil(64)).collect())
     }
 
     pub(crate) fn all(len: usize) -> Self {

@@ -157,7 +157,7 @@ fn build_calendar<'a>(run: &Run<'_>, call: &'a Call, grid: Grid, part: DateField
             return f64::NAN;
         }
         jiff::Timestamp::from_second(seconds as i64)
-            .map_or(f64::NAN, |t| part(&t.to_zoned(jiff::tz::TimeZone::UTC).datetime()))
+            .map_or(f64::NAN, |t| part(&t.to_zoned_datetime(jiff::tz::TimeZone::UTC).datetime()))
     };
     if call.args.is_empty() {
         let values = (0..grid.count).map(|k| of(grid.at(k) as f64 / 1_000.0)).collect();

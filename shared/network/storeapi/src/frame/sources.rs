@@ -20,7 +20,7 @@ const CHUNK_KEY: u64 = NUMBER << 3;
 const KEY_LEN: usize = 2;
 
 /// Decodes the sources of a batch.
-pub(super) fn read(mut batch: Cursor<'_>) -> Result<SmallVec<[Arc<Source>; 4]>, FrameError> {
+pub(super) fn read(mut batch: Cursor<'_>) -> Result<SmallVec<Arc<Source>, 4>, FrameError> {
     let mut sources = SmallVec::new();
     while let Some((number, field)) = batch.field()? {
         let (NUMBER, Field::Bytes(start, end)) = (number, field) else { continue };
@@ -38,7 +38,7 @@ pub(super) fn read(mut batch: Cursor<'_>) -> Result<SmallVec<[Arc<Source>; 4]>, 
 }
 
 /// The sources of the chunks in the frame to encode.
-pub(super) struct Sources<'a>(SmallVec<[&'a Arc<Source>; 4]>);
+pub(super) struct Sources<'a>(SmallVec<&'a Arc<Source>, 4>);
 
 impl<'a> Sources<'a> {
     pub(super) fn of(series: &'a [ChunkSeries]) -> Self {

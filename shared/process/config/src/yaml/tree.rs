@@ -135,8 +135,9 @@ struct Builder {
 impl Builder {
     fn handle(&mut self, event: Event<'_>, line: usize) -> Result<(), Fault> {
         match event {
-            Event::Scalar(text, style, anchor, tag) => {
-                let quoted = style != ScalarStyle::Plain || tag.is_some_and(|tag| tag.suffix() == "str");
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
+                let quoted =
+                    !matches!(style, ScalarStyle::Plain { .. }) || tag.is_some_and(|tag| tag.suffix() == "str");
                 let is_key = self.open.last().is_some_and(|open| matches!(&open.items, Items::Map { key: None, .. }));
                 if is_key && anchor == 0 {
                     self.key(text.into_owned(), line);
@@ -145,7 +146,7 @@ impl Builder {
                 let node = Node::new(line, Kind::Scalar { text: text.into_owned(), quoted })?;
                 self.add(node, anchor)
             }
-            Event::Alias(anchor) => match self.anchors.get(&anchor).cloned() {
+            Event::Alias { anchor_id, .. } => match self.anchors.get(&anchor_id).cloned() {
                 Some(node) => {
                     self.aliased += node.size;
                     if self.aliased > MAX_ALIASED_NODES {
@@ -155,16 +156,16 @@ impl Builder {
                 }
                 None => Err(Fault::at(line, "an alias refers to a value that contains it")),
             },
-            Event::SequenceStart(_, anchor, _) => {
+            Event::SequenceStart { anchor_id: anchor, .. } => {
                 self.open.push(Unfinished { line, anchor, items: Items::List(Vec::new()) });
                 Ok(())
             }
-            Event::MappingStart(_, anchor, _) => {
+            Event::MappingStart { anchor_id: anchor, .. } => {
                 let items = Items::Map { entries: Vec::new(), merged: Vec::new(), key: None };
                 self.open.push(Unfinished { line, anchor, items });
                 Ok(())
             }
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 let Some(open) = self.open.pop() else { return Ok(()) };
                 let kind = match open.items {
                     Items::List(items) => Kind::List(items),

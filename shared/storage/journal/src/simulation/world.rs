@@ -14,7 +14,7 @@ use farview_series::ChunkData;
 use futures::future::OptionFuture;
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

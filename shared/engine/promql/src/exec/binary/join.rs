@@ -78,7 +78,7 @@ struct Held {
 
 /// The labels of results with `group_left` or `group_right`, each with the signature and steps of its parts. There is
 /// usually one part.
-type Results = HashMap<Labels, SmallVec<[(Labels, Bits); 1]>>;
+type Results = HashMap<Labels, SmallVec<(Labels, Bits), 1>>;
 
 /// The series with the same signature.
 #[derive(Default)]

@@ -62,7 +62,7 @@ pub(super) fn evaluate(
             out.set(*k, plain / count + ((high - plain) + low) / count);
         }
     };
-    let mut group: SmallVec<[Window; LANES]> = SmallVec::new();
+    let mut group: SmallVec<Window, LANES> = SmallVec::new();
     each_float_window(windows, times, |k, lo, hi| {
         seen += (hi - lo) as u64;
         group.push(Window { k, lo, hi });
