@@ -578,5 +578,5 @@ async fn a_ruler_that_asks_over_grpc_learns_that_it_gets_only_the_default_tenant
     assert!(client.query(request("up{tenant_id='default-tenant'}")).await.is_ok());
     let partial = QueryRequest { enable_partial_response: true, ..request("up") };
     let first = client.query(partial).await.unwrap().into_inner().message().await.unwrap().unwrap().result;
-    assert!(matches!(first, Some(query_response::Result::Warnings(text)) if text.contains("names no tenant")));
+    std::assert_matches!(first, Some(query_response::Result::Warnings(text)) if text.contains("names no tenant"));
 }

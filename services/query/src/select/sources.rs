@@ -418,10 +418,10 @@ mod tests {
         let mut request = SelectRequest::new(TimeRange::ALL, Vec::new());
         request.sources = true;
         request.without_replica_labels = vec!["receive_replica".to_owned()];
-        assert!(matches!(&split_by_replica(&info, &request)[..], [part] if part.may_have_several_replicas(&request)));
+        std::assert_matches!(&split_by_replica(&info, &request)[..], [part] if part.may_have_several_replicas(&request));
         // A compactor has removed these labels. The blocks can still overlap, with late samples.
         let info = EndpointInfo { label_sets: vec![Labels::from_pairs([("tenant_id", "a")])], ..info };
-        assert!(matches!(&split_by_replica(&info, &request)[..], [part] if part.may_have_several_replicas(&request)));
+        std::assert_matches!(&split_by_replica(&info, &request)[..], [part] if part.may_have_several_replicas(&request));
     }
 
     #[test]

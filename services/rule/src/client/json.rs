@@ -207,8 +207,8 @@ mod tests {
         let sample = &read(r#""resultType":"scalar","result":[2,"0.5"]"#, "", None).unwrap().samples[0];
         assert_eq!((sample.labels.len(), sample.t, sample.value), (0, 2_000, 0.5));
         let refused = read(r#""resultType":"string","result":[2,"1"]"#, "", None);
-        assert!(matches!(refused, Err(Failure::Rejected(_))));
-        assert!(matches!(answer(b"<html>", (None, None), false), Err(Failure::Unavailable(_))));
+        std::assert_matches!(refused, Err(Failure::Rejected(_)));
+        std::assert_matches!(answer(b"<html>", (None, None), false), Err(Failure::Unavailable(_)));
     }
 
     #[test]

@@ -433,7 +433,7 @@ mod tests {
         let mut relabel = LabelRewriter::new(&external, &[], |_| false, &Budget::root("test", 0)).unwrap();
         let set = Labels::from_pairs([("a", "b"), ("cluster", "own")]);
         let error = relabel.push(series(&set, 0), &mut Vec::new()).unwrap_err();
-        assert!(matches!(error, LabelRewriteError::NewLabel(name) if name == "cluster"));
+        std::assert_matches!(error, LabelRewriteError::NewLabel(name) if name == "cluster");
     }
 
     #[test]

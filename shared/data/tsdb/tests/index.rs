@@ -308,17 +308,17 @@ fn unsorted_input_is_rejected() {
     let labels = |value: &str| Labels::from_pairs([("a", value)]);
     let meta = |mint, maxt, at| ChunkMeta { mint, maxt, reference: ChunkRef(at) };
     let writer = || IndexWriter::new(Vec::new(), ["a", "b", "c"]).unwrap();
-    assert!(matches!(IndexWriter::new(Vec::new(), ["b", "a"]), Err(IndexWriteError::Symbols(_))));
-    assert!(matches!(writer().add_series(&labels("x"), &[]), Err(IndexWriteError::UnknownSymbol(_))));
+    std::assert_matches!(IndexWriter::new(Vec::new(), ["b", "a"]), Err(IndexWriteError::Symbols(_)));
+    std::assert_matches!(writer().add_series(&labels("x"), &[]), Err(IndexWriteError::UnknownSymbol(_)));
     for chunks in
         [[meta(5, 9, 8), meta(4, 9, 20)], [meta(5, 9, 20), meta(10, 19, 8)], [meta(5, 4, 8), meta(10, 19, 20)]]
     {
-        assert!(matches!(writer().add_series(&labels("b"), &chunks), Err(IndexWriteError::Chunks(_))));
+        std::assert_matches!(writer().add_series(&labels("b"), &chunks), Err(IndexWriteError::Chunks(_)));
     }
     let mut writer = writer();
     writer.add_series(&labels("c"), &[meta(1, 2, 8)]).unwrap();
     for value in ["b", "c"] {
-        assert!(matches!(writer.add_series(&labels(value), &[]), Err(IndexWriteError::Series(_))));
+        std::assert_matches!(writer.add_series(&labels(value), &[]), Err(IndexWriteError::Series(_)));
     }
     let (index, summary) = writer.finish().unwrap();
     assert_eq!((summary.series, summary.len), (1, index.len() as u64));

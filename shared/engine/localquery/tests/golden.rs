@@ -188,7 +188,7 @@ fn matchers_select_series_of_a_block() {
             }
         }
     }
-    assert!(matches!(block.series(&[], TimeRange::ALL, 5), Err(LocalBlockError::TooManySeries { limit: 5 })));
+    std::assert_matches!(block.series(&[], TimeRange::ALL, 5), Err(LocalBlockError::TooManySeries { limit: 5 }));
     assert_eq!(block.series(&[], TimeRange::new(0, 1000), 5).unwrap(), []);
 }
 

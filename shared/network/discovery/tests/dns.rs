@@ -171,7 +171,7 @@ async fn a_missing_aaaa_answer_causes_one_short_delay() {
     let answer = lookup.addresses(NAME).await;
     assert!(matches!(answer, Answer::Found { gap: Gap::V6, .. }), "{answer:?}");
     server.forget_asked();
-    assert!(matches!(lookup.addresses(NAME).await, Answer::Found { gap: Gap::V6, .. }));
+    std::assert_matches!(lookup.addresses(NAME).await, Answer::Found { gap: Gap::V6, .. });
     assert!(server.asked().iter().all(|asked| asked.kind == RecordType::A), "AAAA is not asked while it is paused");
 }
 
@@ -385,7 +385,7 @@ async fn a_failing_search_domain_does_not_hide_the_name() {
         ..HickoryConfig::default()
     })
     .unwrap();
-    assert!(matches!(lookup.addresses("stores.mon").await, Answer::Found { .. }));
+    std::assert_matches!(lookup.addresses("stores.mon").await, Answer::Found { .. });
     server.remove("stores.mon");
     assert_eq!(lookup.addresses("stores.mon").await, Answer::Unavailable(Unavailable::ServFail));
 }

@@ -113,7 +113,7 @@ async fn blocks_of_one_source_are_copied_chunk_by_chunk() {
     let found = chunks(folder.path(), id);
     assert!(found.keys().eq(expected.keys()));
     for (found, expected) in found.values().flatten().zip(expected.values().flatten()) {
-        assert!(matches!((&found.data, &expected.data), (ChunkData::Raw(a), ChunkData::Raw(b)) if a == b));
+        std::assert_matches!((&found.data, &expected.data), (ChunkData::Raw(a), ChunkData::Raw(b)) if a == b);
     }
     assert_eq!(written.stats.num_samples, metas.iter().map(|meta| meta.stats.num_samples).sum::<u64>());
 }

@@ -449,7 +449,7 @@ mod tests {
             assert_eq!(serde_json::to_string(&entry).unwrap(), json);
             state.apply(entry);
         }
-        assert!(matches!(state.close(5), Some(Event::Close { late: true, from: 5, .. })));
+        std::assert_matches!(state.close(5), Some(Event::Close { late: true, from: 5, .. }));
     }
 
     #[test]

@@ -254,5 +254,5 @@ async fn streams_are_uploaded_in_one_request_if_parts_are_disabled() {
     let mut writer = bucket.writer("key", 2).unwrap();
     writer.write(Bytes::from_static(b"abcde")).await.unwrap();
     writer.finish().await.unwrap();
-    assert!(matches!(&seen.lock()[..], [only] if only.starts_with("put /b/key ") && only.ends_with("abcde")));
+    std::assert_matches!(&seen.lock()[..], [only] if only.starts_with("put /b/key ") && only.ends_with("abcde"));
 }

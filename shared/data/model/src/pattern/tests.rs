@@ -151,7 +151,7 @@ fn shapes_are_recognised() {
     for parts in ["a.*", ".*a", "a.+b", ".*a.*", "a.*b.*c", "(a).*(b.*)?c"] {
         assert_eq!(matches!(shape(parts), Shape::Glob(_)), !parts.contains('?'), "{parts}");
     }
-    assert!(matches!(shape("a.*|.*b|c"), Shape::OneOf(_)));
+    std::assert_matches!(shape("a.*|.*b|c"), Shape::OneOf(_));
     assert_eq!(shape("ab[0-9]+cd"), Shape::Other { prefix: "ab".into(), suffix: "cd".into() });
     assert_eq!(shape("(?-s)a.*"), Shape::Other { prefix: "a".into(), suffix: String::new() });
 }

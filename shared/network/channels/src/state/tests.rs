@@ -238,7 +238,7 @@ fn failed_calls_eject_unless_others_succeed_in_between() {
         simulation.pass(Duration::from_secs(1));
         simulation.on(Event::CallFailed(Failure::Answered));
     }
-    assert!(matches!(simulation.state(), PeerState::Ejected { .. }));
+    std::assert_matches!(simulation.state(), PeerState::Ejected { .. });
 }
 
 #[test]

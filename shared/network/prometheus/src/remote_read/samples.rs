@@ -108,11 +108,11 @@ mod tests {
     #[test]
     fn samples_that_are_too_large_or_unsorted_are_an_error() {
         assert_eq!(read(&answer(0..10)).unwrap().len(), 1);
-        assert!(matches!(read(&answer([3, 2])), Err(SamplesError::Unordered(_))));
-        assert!(matches!(read(&answer(0..3_000)), Err(SamplesError::Budget(_))));
+        std::assert_matches!(read(&answer([3, 2])), Err(SamplesError::Unordered(_)));
+        std::assert_matches!(read(&answer(0..3_000)), Err(SamplesError::Budget(_)));
         // Five bytes that claim a decompressed size of four gigabytes.
         let claims = read_samples(&[0xff, 0xff, 0xff, 0xff, 0x0f], &Budget::root("test", 0));
-        assert!(matches!(claims, Err(SamplesError::TooLarge(_))));
+        std::assert_matches!(claims, Err(SamplesError::TooLarge(_)));
     }
 
     proptest! {

@@ -234,7 +234,7 @@ fn help_is_grouped_and_shows_defaults_and_variables() {
         assert!(help.contains(part), "{part} not in\n{help}");
     }
     assert!(!help.contains("no-query") && !help.contains("shipper"), "{help}");
-    assert!(matches!(parse::<Config>(["--version"]), Err(Error::VersionRequested)));
+    std::assert_matches!(parse::<Config>(["--version"]), Err(Error::VersionRequested));
 }
 
 #[test]
@@ -252,5 +252,5 @@ fn key_collisions_are_detected() {
         const SERVICE: &'static str = "colliding";
         const ABOUT: &'static str = "Collides.";
     }
-    assert!(matches!(command::<Colliding>().1.check(), Err(Error::Collision { .. })));
+    std::assert_matches!(command::<Colliding>().1.check(), Err(Error::Collision { .. }));
 }
