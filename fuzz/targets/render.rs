@@ -8,8 +8,7 @@ mod render;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
-    let Ok(plain) = render::inflate(data.to_vec()) else { return };
-    let Ok(plain) = String::from_utf8(plain) else { return };
+    let Ok(plain) = render::text(data.to_vec()) else { return };
     // A value that contains a variable reference must not be expanded again.
     if let Ok(out) = farview_config::expand_env(&plain, "fuzz", |name| (name != "UNSET").then(|| "$(UNSET)".to_owned()))
     {
