@@ -17,7 +17,7 @@ fuzz_target!(|data: &[u8]| {
         if let Ok(segment::StoredChunk::Raw(chunk)) = chunk.open() {
             let _ = chunk.decode(TimeRange::ALL, &mut Samples::default());
         }
-        assert!(chunk.len > 0, "the position advances");
-        at += chunk.len;
+        assert!(!chunk.stored().is_empty(), "the position advances");
+        at += chunk.stored().len();
     }
 });

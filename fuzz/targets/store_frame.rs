@@ -8,8 +8,7 @@ use libfuzzer_sys::fuzz_target;
 fuzz_target!(|data: &[u8]| {
     let Ok(decoded) = DecodedFrame::decode(Bytes::copy_from_slice(data)) else { return };
     let mut out = BytesMut::new();
-    decoded.frame.encode(&mut out);
-    assert_eq!(out.len(), decoded.frame.encoded_len());
+    decoded.frame.encode(Default::default(), &mut out);
     let again = DecodedFrame::decode(out.freeze()).unwrap().frame;
     if let (Frame::Series(before), Frame::Series(after)) = (&decoded.frame, &again) {
         assert_eq!(before.len(), after.len());

@@ -1,6 +1,7 @@
 //! Parses the web configuration: TLS, headers, users and rate limit.
 #![no_main]
 
+#[allow(dead_code)]
 #[path = "../../shared/process/bootstrap/src/http/web_config/document.rs"]
 mod document;
 
