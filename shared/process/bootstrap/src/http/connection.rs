@@ -31,7 +31,7 @@ use tower::ServiceExt;
 use super::body::{BoundedBody, LargeBody, Reading, WatchedBody};
 use super::request_line::{MAX_URL, RequestLine, Rest};
 use super::web_config::WebConfig;
-use super::{ClientCertificate, WholeQuery};
+use super::{ClientCertificate, MAX_HTTP1_BUFFER, WholeQuery};
 use crate::connections::{InFlight, Slot, Usage};
 use crate::flags::HttpFlags;
 use crate::listener::handshake;
@@ -164,6 +164,14 @@ fn check_request(
     if let Some(limit) = max_connections.filter(|_| !HEALTH.contains(&request.uri().path())) {
         let text = format!("all {limit} connections are busy (--http.max-connections={limit}); try again later\n");
         return Some((StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "1")], text).into_response());
+    }
+    // hyper reads beyond the size of its buffer if the allocation has room.
+    let headers: usize = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+    if headers > MAX_HTTP1_BUFFER {
+        let text =
+            format!("the headers have {headers} bytes, more than {MAX_HTTP1_BUFFER}: send fewer or shorter ones\n");
+        let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+        return Some((status, [(header::CONNECTION, "close")], text).into_response());
     }
     let length = request.headers().get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
     if length.is_some_and(|length: u64| length > flags.max_body_size.get()) {
