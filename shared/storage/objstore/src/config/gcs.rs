@@ -36,6 +36,8 @@ impl Gcs {
         let mut builder = GoogleCloudStorageBuilder::new()
             .with_bucket_name(&self.bucket)
             .with_retry(retry(self.max_retries))
+            // Each call deletes one object, and other servers with Google's API may lack batch requests.
+            .with_disable_bulk_delete(true)
             .with_http_connector(connector.for_tokens());
         // The environment only provides settings that are not in the YAML.
         let env = environment("GOOGLE_");
