@@ -191,7 +191,8 @@ async fn another_process_can_abort_an_upload() {
     let server = s3s(folder.path(), false).await;
     let parts = || {
         let names = std::fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name());
-        names.filter(|name| name.to_string_lossy().contains(".part-")).count()
+        let is_part = |name: &str| name.starts_with(".upload_id-") && name.contains(".part-");
+        names.filter(|name| is_part(&name.to_string_lossy())).count()
     };
     let mut writer = open(&server.yaml("blocks")).writer("object", 5 << 20).unwrap();
     writer.write(vec![1; 11 << 20].into()).await.unwrap();
