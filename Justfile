@@ -53,6 +53,7 @@ lint: deny ui-check
     packaging/version --check
     cargo fmt --check
     {{ clippy }}
+    cargo check --locked --manifest-path fuzz/Cargo.toml --target-dir target/fuzz
 
 # Test the Kubernetes manifests: render and validate them, and run the overlays without Kubernetes
 k8s-check: test-parts
