@@ -6,7 +6,8 @@
 //!
 //! Both are read from the series in memory, so it does not matter which member gets the requests. Each member announces what its own slots
 //! show, and the query services put that together. [`outage`] follows the other series of a sender that is late.
-//! [`twins`] looks at a pair with one silent agent, and [`stopped`] at agents without a replica label.
+//! [`twins`] looks at a pair with one silent agent, and [`stopped`] at agents without a replica label. [`newcomers`] follows the
+//! senders that are not steady yet.
 //!
 //! For example, the network of `west` fails at 12:00. Answers that can have its series say so from about 12:01 on, and rules keep its alerts.
 //! That ends when its backlog has arrived.
@@ -19,6 +20,7 @@ mod counterparts;
 mod gaps;
 mod inherited;
 mod late;
+mod newcomers;
 mod origins;
 mod outage;
 mod rhythm;
@@ -37,6 +39,7 @@ use farview_head::{Head, SeriesRef, Stream};
 use farview_model::{Labels, METRIC_NAME, Slots, TimeRange};
 use farview_storeapi::SenderInfo;
 use late::LateBacklogs;
+use newcomers::Newcomers;
 use origins::Origins;
 use outage::{Interrupted, LastSamples, Outage};
 use parking_lot::Mutex;
@@ -129,6 +132,7 @@ pub(crate) struct Deliveries {
     /// By the names of the senders that have a silent agent.
     silent_labels: Mutex<BTreeMap<String, SilentLabels>>,
     pub(crate) late: LateBacklogs,
+    newcomers: Mutex<Newcomers>,
     clocks: Mutex<FastClocks>,
     /// For each sender, the times of its last scrapes without a break that the volume of Thanos has.
     at_thanos: Mutex<BTreeMap<Labels, TimeRange>>,
@@ -246,6 +250,10 @@ impl Deliveries {
         let silent = BTreeSet::from_iter(silent.map(|info| &info.name));
         self.silent_labels.lock().retain(|name, _| silent.contains(name));
         let mut backlogs = self.backlogs.lock();
+        // Rules wait for a sender whose request was refused.
+        let unawaited = senders.iter().filter(|((labels, _), _)| !backlogs.contains_key(labels));
+        let late = self.newcomers.lock().update(unawaited.map(|(key, info)| (info, &targets[key][..])), slots, now);
+        late.iter().for_each(|entry| self.late.adopt(entry, now));
         backlogs.retain(|_, backlog| backlog.update(head, now));
         for (labels, backlog) in backlogs.iter() {
             let info = senders

@@ -212,6 +212,28 @@ fn late_minutes(deliveries: &Deliveries) -> Vec<[i64; 2]> {
     all.map(|times| [times.mint / MINUTE, times.maxt / MINUTE]).collect()
 }
 
+#[test]
+fn the_backlog_of_a_new_sender_is_late_but_a_pause_or_its_usual_delay_is_none() {
+    for (delay, parts, expected) in [
+        (0, vec![(3..=8, 8)], vec![[2, 8]]),
+        (0, vec![(3..=4, 8), (5..=9, 9), (10..=10, 10)], vec![[2, 9]]),
+        (0, vec![(3..=20, 20)], vec![[2, 20]]),
+        (0, vec![(8..=8, 8), (9..=9, 9)], vec![]),
+        (5, vec![(3..=3, 8), (4..=4, 9)], vec![]),
+    ] {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        add(&head, "up", minutes(0..=2), 1.0);
+        announced(&deliveries, &head, (2 + delay) * MINUTE);
+        announced(&deliveries, &head, 7 * MINUTE);
+        for (scrapes, minute) in parts.clone() {
+            add(&head, "up", minutes(scrapes), 1.0);
+            announced(&deliveries, &head, minute * MINUTE);
+        }
+        assert_eq!(late_minutes(&deliveries), expected, "{parts:?}");
+    }
+}
+
 /// Lets a sender pause from minute 30 to 41, and go on until rules no longer wait for that time.
 fn after_a_pause(head: &Head) -> Deliveries {
     let deliveries = deliveries();
