@@ -10,7 +10,6 @@ use crate::metrics::ReadMetrics;
 use crate::pieces::{Pieces, Source};
 use bytes::Bytes;
 use farview_block::{BlockId, BlockMeta, BlockObjects, FetchedBlock, MetricSet, Provenance};
-use farview_model::time::BLOCK_DURATION;
 use farview_model::{ExternalLabels, METRIC_NAME, TimeRange};
 use farview_objstore::{Bucket, Purpose};
 use parking_lot::Mutex;
@@ -82,6 +81,8 @@ pub(crate) struct Block {
     damage: Option<String>,
     has_all_files: bool,
     pub(crate) is_of_thanos_receiver: bool,
+    /// See [`may_have_replicas`](farview_block::inventory::provenance::may_have_replicas).
+    pub(crate) may_have_replicas: bool,
     /// See [`Provenance::merged_by_thanos`].
     pub(crate) merged_by_thanos: TimeRange,
     /// See [`Provenance::incomplete`].
@@ -138,6 +139,7 @@ impl Block {
             incomplete: incomplete.into_iter().map(|(mint, maxt)| TimeRange::new(mint, maxt)).collect(),
             merged_by_thanos: farview_block::inventory::provenance::merged_by_thanos(&meta),
             is_of_thanos_receiver: farview_block::inventory::provenance::is_of_thanos_receiver(&meta),
+            may_have_replicas: farview_block::inventory::provenance::may_have_replicas(&meta),
             series_len: known([stats.series_max_size, estimates.series, SERIES_LEN], MAX_SERIES_LEN),
             chunk_len: known([stats.chunk_max_size, estimates.chunk, CHUNK_LEN], MAX_CHUNK_LEN),
             id: meta.ulid,
@@ -183,12 +185,6 @@ impl Block {
         if !self.misplaced.swap(true, Ordering::Relaxed) {
             tracing::info!(block = %self.id, "the index has series that are out of order, sorting them for each request");
         }
-    }
-
-    /// Returns whether it has more source blocks of two hours than fit into its time range, as after a merge of replicas.
-    pub(crate) fn has_many_sources(&self) -> bool {
-        let room = (self.range.maxt - self.range.mint) / BLOCK_DURATION + 2;
-        self.meta.compaction.sources.len() as i64 * 4 > room * 5
     }
 
     /// Returns the index header.

@@ -147,7 +147,7 @@ impl Selected {
         let is_of_server =
             |name: &str, value: &str| name.contains("replica") && !Source::is_receiver_label(name, value);
         let is_in_series = || self.loaded.header.postings.names().any(|name| SENDER_LABELS.contains(&name));
-        self.block.has_many_sources()
+        self.block.may_have_replicas
             && !self.block.external.labels().iter().any(|(name, value)| is_of_server(name, value))
             && !(self.block.is_of_thanos_receiver && self.block.merged_by_thanos.is_empty() && is_in_series())
     }

@@ -103,7 +103,8 @@ fn take_turns<'a>(list: &List<'a>, receiver: &List<'a>) -> bool {
 pub(super) fn are_shares<'a>(first: &List<'a>, second: &List<'a>, is_strict: bool) -> bool {
     let mut changes = Changes::default();
     for (own, other) in overlaps(first, second) {
-        if is_strict && changes.all == 0 && !have_one_offset(own, other) {
+        // The offset spares the decoding of replicas. Chunks of unknown origin have been decoded anyway, and their scrapes may have jitter.
+        if is_strict && changes.all == 0 && first.source.is_some() && !have_one_offset(own, other) {
             return false;
         }
         if have_same_scrapes(own, other) {

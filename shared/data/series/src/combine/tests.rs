@@ -1115,8 +1115,7 @@ fn late_samples_and_shares_are_kept_beside_a_block_of_merged_receivers() {
     let unlabelled = Some(&[][..]);
     for (source, every) in [3, 4, 10, 50].into_iter().flat_map(|every| [(unlabelled, every), (None, every)]) {
         for seed in 0..100 {
-            // Chunks without any source may be those of two servers, unless they keep the interval exactly.
-            let jitter = if source.is_some() && seed % 4 > 1 { 400 } else { 1 };
+            let jitter = if seed % 4 > 1 { 400 } else { 1 };
             let delays = irregular_times(seed, 1);
             let time = |scrape: &i64| scrape * 30_000 + delays[*scrape as usize % delays.len()] % jitter;
             let (own, merged): (Vec<_>, Vec<_>) = (0..300).partition(|scrape| (scrape % every == 1) == (seed % 2 == 0));

@@ -48,6 +48,9 @@ pub struct Provenance {
     /// Whether receivers of Thanos have stored some of its samples.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "std::ops::Not::not")]
     pub thanos_receiver: bool,
+    /// Whether it is made only of blocks of receivers with the same labels. Late samples are then the cause of further sources.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "std::ops::Not::not")]
+    pub one_stream: bool,
     /// The first and the last time for which Thanos' compactor has merged a block of Farview's receivers with another one, in ms. Its
     /// deduplication takes shares for replicas, and its default function doubles the samples of a pair.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
@@ -143,6 +146,8 @@ impl Provenance {
             deletions: all.iter().flat_map(|input| input.deletions.clone()).collect(),
             incomplete: all.iter().flat_map(|input| input.incomplete.clone()).collect(),
             thanos_receiver: inputs.iter().any(|meta| is_of_thanos_receiver(meta)),
+            one_stream: inputs.iter().all(|meta| is_one_stream(meta))
+                && inputs.array_windows().all(|[a, b]| a.external_labels().labels() == b.external_labels().labels()),
             ..Self::default()
         };
         let merged = inputs.iter().map(|meta| merged_by_thanos(meta)).filter(|times| !times.is_empty());
@@ -192,6 +197,20 @@ pub fn is_tombstone(meta: &BlockMeta) -> bool {
 /// Returns whether the block lacks series whose retention has ended.
 pub fn is_filtered(meta: &BlockMeta) -> bool {
     has_field(meta, "filtered")
+}
+
+/// Returns whether a block is known to have only what receivers have stored under one set of labels.
+fn is_one_stream(meta: &BlockMeta) -> bool {
+    let provenance = Provenance::of(meta);
+    meta.thanos.as_ref().is_some_and(|thanos| thanos.source.0 == "receive")
+        || provenance.one_stream && provenance.result == Some(meta.ulid)
+}
+
+/// Returns whether a compactor may have merged replicas into a block. It then has more source blocks of two hours than fit into its times.
+pub fn may_have_replicas(meta: &BlockMeta) -> bool {
+    let range = meta.range();
+    let room = (range.maxt - range.mint) / BLOCK_DURATION + 2;
+    meta.compaction.sources.len() as i64 * 4 > room * 5 && !is_one_stream(meta)
 }
 
 /// Returns whether receivers of Thanos have stored some samples of a block.
@@ -263,6 +282,27 @@ mod tests {
         };
         let all = [&thanos, &merged(&[&merged(&[&thanos, &farview])]), &farview, &merged(&[&farview])];
         assert_eq!(all.map(is_of_thanos_receiver), [true, true, false, false]);
+    }
+
+    #[test]
+    fn late_blocks_of_receivers_are_no_replicas_after_their_compaction() {
+        let input = |source: &str, agent: &str| {
+            let mut meta = BlockMeta::clone(&block(1, &[1]).meta);
+            let thanos = meta.thanos.get_or_insert_default();
+            thanos.source.0 = source.to_owned();
+            thanos.labels = crate::lineage::LabelMap::from([("agent".to_owned(), agent.to_owned())]).into();
+            meta
+        };
+        let merged = |inputs: &[&BlockMeta]| {
+            let mut meta = BlockMeta::clone(&block(3, &Vec::from_iter(1..=30)).meta);
+            Provenance::derive(id(3), inputs, Operation::Merge).store(&mut meta);
+            meta
+        };
+        let late = merged(&[&input("receive", "a"), &input("receive", "a")]);
+        let pair = merged(&[&input("receive", "a"), &input("receive", "b")]);
+        let servers = merged(&[&input("sidecar", "a"), &input("sidecar", "a")]);
+        let all = [&late, &merged(&[&late]), &pair, &merged(&[&pair]), &servers];
+        assert_eq!(all.map(may_have_replicas), [false, false, true, true, true]);
     }
 
     #[test]
