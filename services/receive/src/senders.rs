@@ -112,17 +112,9 @@ pub(crate) fn targets(head: &Head) -> Vec<(u32, farview_facts::Labels)> {
         let others = others.iter().filter(|series| {
             !is_rule_result(series.metric_name()) && seen.insert(TARGET_LABELS.map(|name| series.get(name)))
         });
-        for series in up.iter().chain(others) {
-            if !farview_facts::prometheus::is_remote(series.get("instance").unwrap_or_default()) {
-                continue;
-            }
-            let labels = series.labels().with(stream.external());
-            found.push((labels.only(|name| ["job", "instance"].contains(&name)).hash64() as u32, labels));
-        }
+        found.extend(up.iter().chain(others).map(|series| series.labels().with(stream.external())));
     }
-    found.sort_unstable();
-    found.truncate(4 * farview_facts::prometheus::MAX_TARGETS);
-    found.iter().map(|(hash, labels)| (*hash, labels.without(|name| name == "instance").to_map())).collect()
+    farview_facts::prometheus::pushed_targets(found.into_iter())
 }
 
 /// Returns [`farview_facts::Service::slowest_pushed_job`]. It examines one target of each job.

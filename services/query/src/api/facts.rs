@@ -125,8 +125,10 @@ async fn examine(inquiry: &Inquiry, id: String, endpoints: &Endpoints) {
         };
         let report = async { timeout_at(deadline, ask(endpoints, &endpoint, request)).await? };
         let trial = async { timeout_at(deadline, request.fresh.then(|| try_reading(&endpoint))?).await.ok()? };
-        let (protocol, balanced, report, trial) = tokio::join!(protocol, balanced, report, trial);
+        let targets = async { timeout_at(deadline, request.fresh.then(|| targets_of_thanos(&endpoint))?).await.ok()? };
+        let (protocol, balanced, report, trial, targets) = tokio::join!(protocol, balanced, report, trial, targets);
         facts.trial = trial;
+        facts.pushed_targets = targets.unwrap_or_default();
         (facts.protocol, facts.is_balanced) = (protocol, balanced.unwrap_or_default());
         match report {
             Ok(services) => {
@@ -184,6 +186,21 @@ fn describe(endpoints: &Endpoints, endpoint: &Endpoint) -> facts::Endpoint {
         uses_tls: endpoints.uses_tls(endpoint.peer.address()),
         ..facts::Endpoint::default()
     }
+}
+
+/// Reads the targets of an endpoint that is a receiver of Thanos. It reports no facts itself.
+async fn targets_of_thanos(endpoint: &Endpoint) -> Option<Vec<(u32, farview_facts::Labels)>> {
+    let is_of_thanos = |info: &EndpointInfo| info.role() == Role::Receive && info.version.is_empty();
+    let live = endpoint.live.as_ref().filter(|live| is_of_thanos(&live.identity))?;
+    let request = farview_storeapi::inventory::targets(farview_facts::now());
+    let mut frames = StoreClient::new(live.channel.clone()).select(&request, &CallOptions::default()).await.ok()?;
+    let mut found = Vec::new();
+    while let Some(decoded) = frames.next().await.transpose().ok()? {
+        if let Frame::Series(series) = decoded.frame {
+            found.extend(series.into_iter().map(|one| one.labels));
+        }
+    }
+    Some(farview_facts::prometheus::pushed_targets(found.into_iter()))
 }
 
 /// Reads one series `up` from the newest data of an endpoint, and returns the number of series. A query service tries its own endpoints.

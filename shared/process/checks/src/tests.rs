@@ -219,6 +219,30 @@ fn doubled_and_missing_data_are_reported() {
 }
 
 #[test]
+fn targets_that_a_receiver_of_thanos_has_too_are_reported() {
+    let scraping = sidecar("a", Prometheus { targets: vec![7], ..Prometheus::default() });
+    for (cluster, expected) in [("west", 1), ("east", 0)] {
+        let pushed_targets = vec![(7, [("cluster".to_owned(), cluster.to_owned())].into())];
+        let endpoint = Endpoint { pushed_targets, ..Endpoint::default() };
+        assert_eq!(findings("targets-arrive-twice", &scraping, &endpoint).len(), expected, "{cluster}");
+    }
+}
+
+#[test]
+fn blocks_that_have_ended_are_a_gap_if_a_receiver_has_their_tenant() {
+    let labels = |tenant: &str| farview_facts::Labels::from([("tenant_id".to_owned(), tenant.to_owned())]);
+    for (tenant, age, expected) in [("a", 36 * DAY, 1), ("a", 20 * HOUR, 0), ("b", 36 * DAY, 0)] {
+        let mut store = service("store");
+        let stored = vec![farview_facts::Range(0, NOW - age)];
+        let stream = farview_facts::bucket::Stream { labels: labels("a"), stored, ..Default::default() };
+        store.inventory.get_or_insert_default().streams.push(stream);
+        let data = vec![(labels(tenant), farview_facts::Range(NOW - MINUTE, i64::MAX))];
+        let endpoint = Endpoint { component: "receive".to_owned(), data, ..Endpoint::default() };
+        assert_eq!(findings("gaps", &store, &endpoint).len(), expected, "{tenant} {age}");
+    }
+}
+
+#[test]
 fn a_receiver_in_the_manifests_of_thanos_needs_a_store_and_a_known_label() {
     for (label, destination, expected) in [("pod=\"a\"", "tsdb.path", 1), ("replica=\"a\"", "objstore.config-file", 0)]
     {

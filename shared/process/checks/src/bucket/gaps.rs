@@ -23,6 +23,12 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
         stored.entry(without(&stream.labels, &names)).or_default().extend(&stream.stored);
         stores.entry(without(&stream.labels, &names)).or_insert(store);
     }
+    // The last day of a tenant may not have its blocks yet.
+    let receivers = installation.endpoints().filter(|(_, endpoint)| endpoint.component == "receive");
+    for (external, _) in receivers.flat_map(|(_, endpoint)| &endpoint.data) {
+        let recent = Range(installation.now - DAY, installation.now);
+        stored.entry(without(external, &names)).and_modify(|all| all.push(recent));
+    }
     let findings = stored.into_iter().filter_map(|(external, all)| {
         let all = Range::joined(all, TOLERANCE);
         let gaps = all.windows(2).map(|pair| Range(pair[0].1, pair[1].0));

@@ -6,6 +6,7 @@ use crate::finding::labels;
 use crate::installation::{REPLICAS_FROM, Server, common_targets, replica_labels, without};
 use crate::{Check, Finding, Installation};
 use farview_facts::{Labels, Service};
+use farview_model::TENANT_LABEL;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) const CHECK: Check = Check { id: "targets-arrive-twice", run };
@@ -87,9 +88,13 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
         for (at, first) in distinct.values().enumerate() {
             findings.extend(distinct.values().skip(at + 1).filter_map(|second| of_servers(*first, *second, &ignored)));
         }
+        let below =
+            installation.endpoints().filter(|(other, _)| other.id == query.id || installation.reads(query, other));
+        let of_thanos = below.filter(|_| !ignored.contains(TENANT_LABEL)).map(|(_, one)| &one.pushed_targets);
+        let all_pushed = Vec::from_iter(receivers.iter().map(|one| &one.pushed_targets).chain(of_thanos).flatten());
         for (sidecar, server) in servers {
             let own = without(&server.labels, &ignored);
-            let is_pushed = receivers.iter().flat_map(|receiver| &receiver.pushed_targets).any(|(hash, pushed)| {
+            let is_pushed = all_pushed.iter().any(|(hash, pushed)| {
                 server.targets.binary_search(hash).is_ok()
                     && own
                         .iter()
