@@ -1,6 +1,6 @@
 //! Tests that alerts and series go on after reloads and restarts.
 
-use super::bucket::push;
+use super::bucket::{empty_bucket, push};
 use super::{addresses, arrival, assert_each_second, assert_uninterrupted, now, rule_arguments, shown_rule, start};
 use farview_integration::Farview;
 use farview_integration::alerts::{Inbox, Received};
@@ -8,6 +8,7 @@ use farview_integration::blocks::folder_bucket;
 use farview_integration::process::{Answer, http};
 use farview_model::{Labels, Series};
 use farview_testkit::prometheus::{Prometheus, Version};
+use farview_testkit::s3::Fault;
 use farview_testkit::until;
 use serde_json::json;
 
@@ -176,4 +177,32 @@ async fn the_incidents_of_a_long_downtime_are_sent_unless_they_were_sent_or_thei
     let is_unwanted =
         |alert: &Received| alert.is_firing() && ["unloaded", "sent"].iter().any(|id| alert.labels["id"] == *id);
     assert!(!inbox.named("Failed").iter().any(is_unwanted), "{:#?}", inbox.named("Failed"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_incident_of_the_downtime_has_its_end_in_alerts() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = |from: i64| {
+        let failed = format!("absent(unknown) and on () vector(time()) >= {from} < {}", from + 3);
+        json!({"groups": [{"name": "a", "interval": "1s", "rules": [{"alert": "Failed", "expr": failed}]}]}).to_string()
+    };
+    let mut args = rule_arguments(dir, &rules(0), &inbox);
+    let server = empty_bucket(dir).await;
+    args.extend(["--no-farview.compaction".to_owned(), format!("--objstore.config={}", server.yaml("bucket"))]);
+    let (mut all, _) = crate::receive::start_all(dir, &Vec::from_iter(args.iter().map(String::as_str))).await;
+    let has_result = |answer: &Answer| answer.is_complete() && !answer.vector().is_empty();
+    all.until("farview_rule_evaluated_timestamp_seconds{rule=''}", &[], "the progress", has_result).await.unwrap();
+    all.kill().await.unwrap();
+    // The query service first asks the ruler while it loads its journal.
+    server.inject(|_, _| Some(Fault::Delay(std::time::Duration::from_millis(50))));
+    let from = now() / 1_000 + 2;
+    rule_arguments(dir, &rules(from), &inbox);
+    until("the incident is over", async || now() / 1_000 > from + 8).await;
+    all.restart().unwrap();
+    arrival(&inbox, "Failed", 0, Received::is_firing).await;
+    let count = "count_over_time(ALERTS{alertname='Failed'}[1h])";
+    let answer = all.until(count, &[], "the stored alert", has_result).await.unwrap();
+    assert_eq!(answer.vector()[0].1, "3");
 }

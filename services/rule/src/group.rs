@@ -68,6 +68,8 @@ const RETRY_DELAYS: (i64, i64) = (200, 30_000);
 const MAX_PATIENCE: i64 = 10_000;
 /// Missed times may delay the present by half of the interval, or by this time if that is longer. In ms.
 const MIN_CATCH_UP: i64 = 5_000;
+/// Maximum time for which missed times wait until the query service has reached a new process, in ms.
+const MAX_REACH_WAIT: i64 = 10_000;
 /// A group is slow after this number of evaluations in a row that took longer than its interval. It then skips missed times, as in Prometheus.
 const SLOW_AFTER: u32 = 3;
 /// Maximum time for which a starting group waits for its past while the journal is loaded, in ms.
@@ -231,6 +233,18 @@ impl GroupRun {
         // The stored results are newer than the file if another member has had the group.
         self.scope.shared.checkpoint.take(self.scope.group());
         self.rules.iter_mut().for_each(|rule| rule.begin(&self.scope));
+        drop(timeout(duration(MAX_REACH_WAIT), Box::pin(self.wait_until_reached())).await);
+    }
+
+    /// Waits until the query service has reached this process, if the group has missed times. All their answers would be incomplete, so
+    /// that `ALERTS` would show no end of an incident.
+    async fn wait_until_reached(&self) {
+        let schedule = self.scope.group().schedule;
+        let missed = schedule.previous(schedule.latest(now()));
+        let is_behind = self.rules.iter().any(|rule| rule.is_due(missed));
+        while is_behind && self.scope.shared.history.unreached().await.is_some() {
+            sleep(duration(RETRY_DELAYS.0)).await;
+        }
     }
 
     /// Continues the alerts that were firing in the previous process on this machine, or else in another member when the bucket failed.
