@@ -328,7 +328,7 @@ pub fn late_backlog(sender: &str, times: TimeRange, arrived: i64) -> Notice {
     let event = match SenderInfo::address_in(sender) {
         Some(address) => format!("the endpoint {address} has returned with samples after it was declared gone"),
         None if SenderInfo::names_early_results(sender) => EARLY_RESULTS.to_owned(),
-        None => format!("the sender {sender} has delivered a backlog after its newer samples"),
+        None => format!("the sender {sender} has delivered a backlog after rules had gone on without it"),
     };
     let text = format!("{event}; recorded series and alerts between {from} and {until} {LATE_BACKLOG}");
     Notice { times, cause: Cause::LateBacklog(arrived), ..Notice::info(text) }
