@@ -128,7 +128,7 @@ async fn examine(inquiry: &Inquiry, id: String, endpoints: &Endpoints) {
         let targets = async { timeout_at(deadline, request.fresh.then(|| targets_of_thanos(&endpoint))?).await.ok()? };
         let (protocol, balanced, report, trial, targets) = tokio::join!(protocol, balanced, report, trial, targets);
         facts.trial = trial;
-        facts.pushed_targets = targets.unwrap_or_default();
+        facts.targets = targets.unwrap_or_default();
         (facts.protocol, facts.is_balanced) = (protocol, balanced.unwrap_or_default());
         match report {
             Ok(services) => {
@@ -188,9 +188,10 @@ fn describe(endpoints: &Endpoints, endpoint: &Endpoint) -> facts::Endpoint {
     }
 }
 
-/// Reads the targets of an endpoint that is a receiver of Thanos. It reports no facts itself.
+/// Reads the targets of an endpoint that is a sidecar or receiver of Thanos. It reports no facts itself.
 async fn targets_of_thanos(endpoint: &Endpoint) -> Option<Vec<(u32, farview_facts::Labels)>> {
-    let is_of_thanos = |info: &EndpointInfo| info.role() == Role::Receive && info.version.is_empty();
+    let is_of_thanos =
+        |info: &EndpointInfo| matches!(info.role(), Role::Sidecar | Role::Receive) && info.version.is_empty();
     let live = endpoint.live.as_ref().filter(|live| is_of_thanos(&live.identity))?;
     let request = farview_storeapi::inventory::targets(farview_facts::now());
     let mut frames = StoreClient::new(live.channel.clone()).select(&request, &CallOptions::default()).await.ok()?;

@@ -65,6 +65,12 @@ impl<'a> Installation<'a> {
         self.queries().flat_map(|(service, query)| query.endpoints.iter().map(move |endpoint| (service, endpoint)))
     }
 
+    /// Returns the endpoints with this component that a query service reads, directly or through other query services.
+    pub(crate) fn endpoints_below(&self, query: &Service, component: &str) -> Vec<&'a Endpoint> {
+        let below = self.endpoints().filter(|(other, _)| other.id == query.id || self.reads(query, other));
+        below.map(|(_, endpoint)| endpoint).filter(|endpoint| endpoint.component == component).collect()
+    }
+
     /// Returns the DNS names of all query services, each with its query service.
     pub(crate) fn names(&self) -> impl Iterator<Item = (&'a Service, &'a Name)> + use<'a> {
         self.queries().flat_map(|(service, query)| query.names.iter().map(move |name| (service, name)))

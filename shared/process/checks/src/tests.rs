@@ -222,9 +222,32 @@ fn doubled_and_missing_data_are_reported() {
 fn targets_that_a_receiver_of_thanos_has_too_are_reported() {
     let scraping = sidecar("a", Prometheus { targets: vec![7], ..Prometheus::default() });
     for (cluster, expected) in [("west", 1), ("east", 0)] {
-        let pushed_targets = vec![(7, [("cluster".to_owned(), cluster.to_owned())].into())];
-        let endpoint = Endpoint { pushed_targets, ..Endpoint::default() };
+        let endpoint = of_thanos("receive", &[("cluster", cluster)], 7);
         assert_eq!(findings("targets-arrive-twice", &scraping, &endpoint).len(), expected, "{cluster}");
+        let both = vec![of_thanos("sidecar", &[("cluster", "west")], 7), endpoint];
+        assert_eq!(count_for_endpoints("targets-arrive-twice", both), expected, "{cluster}");
+    }
+}
+
+/// Returns an endpoint of Thanos with these external labels, and one target with this hash.
+fn of_thanos(component: &str, labels: &[(&str, &str)], target: u32) -> Endpoint {
+    let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    let labels = farview_facts::Labels::from_iter(labels);
+    let data = vec![(labels.clone(), farview_facts::Range(0, NOW))];
+    Endpoint { component: component.to_owned(), data, targets: vec![(target, labels)], ..Endpoint::default() }
+}
+
+/// Returns the number of findings of a check about a query service with these endpoints.
+fn count_for_endpoints(check: &str, endpoints: Vec<Endpoint>) -> usize {
+    let services = vec![Service { query: Some(Query { endpoints, ..Query::default() }), ..service("query") }];
+    diagnose(&Report { received: NOW, sent: NOW, services }).findings.iter().filter(|one| one.check == check).count()
+}
+
+#[test]
+fn receivers_of_thanos_with_the_same_target_need_a_known_label() {
+    for (label, target, expected) in [("pod", 7, 1), ("pod", 8, 0), ("tenant_id", 7, 0), ("region", 7, 0)] {
+        let both = vec![of_thanos("receive", &[(label, "a")], 7), of_thanos("receive", &[(label, "b")], target)];
+        assert_eq!(count_for_endpoints("replica-label-unknown", both), expected, "{label} {target}");
     }
 }
 

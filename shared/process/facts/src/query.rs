@@ -90,8 +90,8 @@ pub struct Endpoint {
     pub is_balanced: bool,
     /// The result of a request for the series `up` of its newest data: their number, or the error.
     pub trial: Option<Result<u64, String>>,
-    /// For a receiver of Thanos, what [`Service::pushed_targets`](crate::Service::pushed_targets) has for one of Farview.
-    pub pushed_targets: Vec<(u32, Labels)>,
+    /// For a sidecar or receiver of Thanos, its targets in the form of [`Service::pushed_targets`](crate::Service::pushed_targets).
+    pub targets: Vec<(u32, Labels)>,
 }
 
 /// The protocol of a server.

@@ -4,7 +4,7 @@ use super::unknown_replica::PLACES;
 use crate::Severity::{Critical, Warning};
 use crate::finding::labels;
 use crate::installation::{REPLICAS_FROM, Server, common_targets, replica_labels, without};
-use crate::{Check, Finding, Installation};
+use crate::{Check, Finding, Installation, Place};
 use farview_facts::{Labels, Service};
 use farview_model::TENANT_LABEL;
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,14 +88,18 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
         for (at, first) in distinct.values().enumerate() {
             findings.extend(distinct.values().skip(at + 1).filter_map(|second| of_servers(*first, *second, &ignored)));
         }
-        let below =
-            installation.endpoints().filter(|(other, _)| other.id == query.id || installation.reads(query, other));
-        let of_thanos = below.filter(|_| !ignored.contains(TENANT_LABEL)).map(|(_, one)| &one.pushed_targets);
+        let of_thanos = installation.endpoints_below(query, "receive");
+        let of_thanos = of_thanos.iter().filter(|_| !ignored.contains(TENANT_LABEL)).map(|one| &one.targets);
         let all_pushed = Vec::from_iter(receivers.iter().map(|one| &one.pushed_targets).chain(of_thanos).flatten());
-        for (sidecar, server) in servers {
-            let own = without(&server.labels, &ignored);
+        let scraped = servers.iter().map(|(sidecar, one)| (Place::from(*sidecar), &one.labels, one.targets.clone()));
+        let of_thanos = installation.endpoints_below(query, "sidecar").into_iter().filter_map(|one| {
+            let targets = Vec::from_iter(one.targets.iter().map(|(hash, _)| *hash));
+            Some((installation.place_of(one), &one.data.first()?.0, targets))
+        });
+        for (sidecar, external, targets) in scraped.chain(of_thanos) {
+            let own = without(external, &ignored);
             let is_pushed = all_pushed.iter().any(|(hash, pushed)| {
-                server.targets.binary_search(hash).is_ok()
+                targets.binary_search(hash).is_ok()
                     && own
                         .iter()
                         .all(|(name, value)| pushed.get(name) == Some(value) || own.len() > 1 && names_sender(name))

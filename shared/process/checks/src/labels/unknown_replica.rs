@@ -58,6 +58,30 @@ fn of_other_endpoints<'a>(facts: &'a Query, known: &BTreeSet<&str>) -> BTreeSet<
     differing.map(|((name, _), _)| name).collect()
 }
 
+/// Returns the external labels of Thanos' receivers in which alone two copies of a target differ. A receiver of Farview lacks such a label.
+fn of_thanos_receivers<'a>(
+    installation: &Installation<'a>,
+    query: &Service,
+    known: &BTreeSet<&str>,
+) -> BTreeSet<&'a str> {
+    let endpoints = installation.endpoints_below(query, "receive");
+    let of_thanos = endpoints.iter().filter(|one| !one.targets.is_empty());
+    let names = of_thanos.flat_map(|one| &one.data).flat_map(|(labels, _)| labels.keys()).map(String::as_str);
+    let mut names = BTreeSet::from_iter(names);
+    let of_farview = endpoints.iter().filter_map(|one| installation.service_at(one)).map(|one| &one.pushed_targets);
+    let targets = Vec::from_iter(endpoints.iter().map(|one| &one.targets).chain(of_farview).flatten());
+    let has_copies = |name: &str| {
+        let mut values = BTreeMap::new();
+        targets.iter().any(|(hash, labels)| {
+            let mut rest = without(labels, known);
+            let value = rest.remove(name);
+            *values.entry((hash, rest)).or_insert_with(|| value.clone()) != value
+        })
+    };
+    names.retain(|name| !PLACES.contains(name) && !name.contains("tenant") && has_copies(name));
+    names
+}
+
 /// Returns the labels that the series of a receiver in manifests are going to lose, if it has the flags of a member of a hashring.
 fn member_labels(receiver: &Service) -> impl Iterator<Item = &str> {
     let replaces_thanos = receiver.started.is_none() && receiver.explicit.contains("receive.local-endpoint");
@@ -107,6 +131,7 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
         }
         groups.retain(|(label, _), servers| servers.iter().any(|other| are_replicas(label, servers[0], *other)));
         let mut unknown = BTreeSet::from_iter(of_other_endpoints(facts, &known).into_iter().map(String::as_str));
+        unknown.extend(of_thanos_receivers(installation, query, &known));
         unknown.extend(groups.keys().map(|(label, _)| label.as_str()));
         let receivers = installation.all("receive").filter(|receiver| installation.reads(query, receiver));
         unknown.extend(receivers.flat_map(member_labels).filter(|label| !known.contains(label)));
