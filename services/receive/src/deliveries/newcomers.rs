@@ -10,7 +10,7 @@
 use super::targets::Target;
 use super::times::MIN_PAUSE;
 use farview_model::{Slots, TimeRange};
-use farview_storeapi::SenderInfo;
+use farview_storeapi::{SenderInfo, notice};
 use std::collections::BTreeMap;
 
 /// The progress of a sender that is not steady. Times are in ms.
@@ -19,6 +19,8 @@ struct Progress {
     last_scrape: i64,
     /// The age of its newest scrape at the last arrival that was on time.
     usual_delay: i64,
+    /// Whether the last arrival was late, so that the log has this backlog.
+    is_reported: bool,
 }
 
 #[derive(Default)]
@@ -46,6 +48,9 @@ impl Newcomers {
             let Some(last_scrape) = targets.iter().map(Target::last).max() else { continue };
             let before = earlier.remove(&info.name);
             let late = before.filter(|before| before.is_late(targets, now));
+            if let Some(late) = late.filter(|late| !late.is_reported) {
+                tracing::warn!("{}", notice::late_backlog(&info.name, TimeRange::new(late.last_scrape, now), now).text);
+            }
             found.extend(late.map(|late| SenderInfo {
                 name: info.name.clone(),
                 labels: info.labels.clone(),
@@ -55,7 +60,8 @@ impl Newcomers {
             if !info.is_steady {
                 let unchanged = late.or(before.filter(|before| before.last_scrape == last_scrape));
                 let usual_delay = unchanged.map_or((now - last_scrape).max(0), |known| known.usual_delay);
-                self.senders.insert(info.name.clone(), Progress { last_scrape, usual_delay });
+                let is_reported = late.is_some() || unchanged.is_some_and(|known| known.is_reported);
+                self.senders.insert(info.name.clone(), Progress { last_scrape, usual_delay, is_reported });
             }
         }
         found
