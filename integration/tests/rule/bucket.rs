@@ -805,3 +805,20 @@ async fn an_incident_of_the_downtime_is_sent_after_a_start_without_the_bucket() 
     server.heal();
     assert_eq!(arrival(&inbox, "Failed", 0, Received::is_firing).await.starts_at, (from + 1) * 1_000);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_that_selects_the_recorded_series_of_one_cluster_ends_while_another_one_is_away() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = silent_cluster(dir).await;
+    push_zeros(&url, &[("load", "east")], scrapes(now() - 10_000, now() + 4 * 60_000)).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = r#"groups: [{name: a, rules: [{record: 'cluster:load', expr: 'sum by (cluster) (load)'},
+        {alert: Tick, expr: 'count_values("period", floor((cluster:load{cluster="east"} + time()) / 4))'}]}]"#;
+    let mut args = rule_arguments(dir, rules, &inbox);
+    args.extend([format!("--query={}", all.url()), format!("--data-dir={}/ruler", dir.display())]);
+    let endpoint = serde_json::json!({"remote_write": [{"url": format!("{url}/api/v1/receive")}]});
+    args.push(format!("--remote-write.config={endpoint}"));
+    let _ruler = start(dir, "rule", addresses(), &args).await;
+    next_tick(&inbox).await;
+}

@@ -8,6 +8,7 @@ use crate::client::{Answer, Failure, Query};
 use crate::results::output::Refusal;
 use crate::status::kept::as_series;
 use crate::status::{Health, RuleStatus, Visible};
+use farview_model::{Labels, Matcher};
 use farview_rules::{AffectedResults, Pattern, Sample, Strategy};
 use farview_storeapi::attached;
 use farview_storeapi::lateness::may_select;
@@ -302,15 +303,30 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
             samples.extend(gaps.clone().flat_map(|gap| kept.provisional(first, gap)).cloned());
         }
         let affected: AffectedResults = gaps.flat_map(|gap| gap.affected.patterns()).cloned().collect();
-        missing_inputs.extend(affected.patterns().iter().map(|pattern| MissingInput {
+        let stored =
+            |one: &Pattern| Pattern { labels: scope.shared.as_stored(input.entry, &one.labels), ..one.clone() };
+        let waiting = affected.patterns().iter().map(stored).filter(|one| may_read(entry, input.entry, &one.labels));
+        missing_inputs.extend(waiting.map(|pattern| MissingInput {
             text: format!("the rule {name} has results that wait for: {}", pattern.source),
-            pattern: Pattern { labels: scope.shared.as_stored(input.entry, &pattern.labels), ..pattern.clone() },
+            pattern,
             endpoint: None,
             complete_until: None,
             is_from_gap: true,
         }));
     }
     found
+}
+
+/// Returns whether a rule may select those results of another one that have these labels, or that lack them.
+fn may_read(reader: &RuleEntry, input: &RuleEntry, labels: &Labels) -> bool {
+    let has_known_name = input.rule.alerting.is_none() && !input.may_be_renamed;
+    let excludes = |matcher: &Matcher| {
+        labels.get(matcher.name()).is_some_and(|value| !matcher.matches(value) && !matcher.matches(""))
+    };
+    reader.selectors.iter().any(|selector| {
+        let is_of_other = has_known_name && selector.metric.as_ref().is_some_and(|name| *name != input.stored.name);
+        !is_of_other && !selector.matchers.iter().any(excludes)
+    })
 }
 
 /// Returns whether the rule `reader` reads another group that has not reached the past time `t` yet.
