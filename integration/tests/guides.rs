@@ -352,7 +352,7 @@ async fn the_doctor_checks_containers_with_the_image_of_the_values_for_helm() {
     let mut terminal = Terminal::new();
     for (chart, key) in [("Thanos community", "/global/image"), ("Bitnami", "/image")] {
         let row = page.lines().find_map(|line| line.strip_prefix(&format!("| {chart} | `"))).unwrap();
-        let values: Value = serde_saphyr::from_str(row.trim_end_matches("` |")).unwrap();
+        let values: Value = serde_saphyr::from_str(&row.trim_end_matches("` |").replace("`<br>`", "\n")).unwrap();
         let field = |name: &str| values.pointer(key).unwrap()[name].as_str().unwrap();
         assert_eq!(field("tag"), env!("CARGO_PKG_VERSION"));
         let image = format!("{}/{}:{}", field("registry"), field("repository"), field("tag"));
