@@ -175,9 +175,7 @@ impl PrometheusFacts {
     async fn targets(&self, time: i64) -> Result<Vec<u32>, StoreError> {
         let mut held = Budget::root("the list of targets", MAX_TARGET_BYTES).reserve(0)?;
         let up = self.prometheus.query("group by (job, instance) (up)", (time, LOOKBACK), TIMEOUT, &mut held).await?;
-        let is_remote =
-            |labels: &&Labels| farview_facts::prometheus::is_remote(labels.get("instance").unwrap_or_default());
-        let hashes = up.values.iter().map(|(labels, _)| labels).filter(is_remote).map(|labels| labels.hash64() as u32);
+        let hashes = up.values.iter().filter_map(|(labels, _)| farview_facts::prometheus::target_hash(labels));
         Ok(hashes.collect::<BTreeSet<_>>().into_iter().take(MAX_TARGETS).collect())
     }
 }

@@ -10,7 +10,7 @@ use farview_discovery::{Address, Answer, TargetStatus, Unavailable};
 use farview_facts::query::{self as facts, CostlyQuery, Missing, Name, Protocol};
 use farview_facts::{Inquiry, Range, Report, Reporter, Request, Service};
 use farview_model::time::unix_millis;
-use farview_model::{METRIC_NAME, Matcher, TimeRange};
+use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
 use farview_storeapi::{CallOptions, EndpointInfo, Frame, Role, SelectRequest, StoreClient, StoreError};
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt, stream};
@@ -194,14 +194,20 @@ async fn targets_of_thanos(endpoint: &Endpoint) -> Option<Vec<(u32, farview_fact
         |info: &EndpointInfo| matches!(info.role(), Role::Sidecar | Role::Receive) && info.version.is_empty();
     let live = endpoint.live.as_ref().filter(|live| is_of_thanos(&live.identity))?;
     let request = farview_storeapi::inventory::targets(farview_facts::now());
-    let mut frames = StoreClient::new(live.channel.clone()).select(&request, &CallOptions::default()).await.ok()?;
+    let found = read_labels(&live.channel, &request).boxed().await.ok()?;
+    Some(farview_facts::prometheus::pushed_targets(found.into_iter()))
+}
+
+/// Returns the labels of the series that an endpoint has for a request.
+async fn read_labels(channel: &Channel, request: &SelectRequest) -> Result<Vec<Labels>, StoreError> {
+    let mut frames = StoreClient::new(channel.clone()).select(request, &CallOptions::default()).await?;
     let mut found = Vec::new();
-    while let Some(decoded) = frames.next().await.transpose().ok()? {
+    while let Some(decoded) = frames.next().await.transpose()? {
         if let Frame::Series(series) = decoded.frame {
             found.extend(series.into_iter().map(|one| one.labels));
         }
     }
-    Some(farview_facts::prometheus::pushed_targets(found.into_iter()))
+    Ok(found)
 }
 
 /// Reads one series `up` from the newest data of an endpoint, and returns the number of series. A query service tries its own endpoints.
@@ -219,17 +225,8 @@ async fn try_reading(endpoint: &Endpoint) -> Option<Result<u64, String>> {
         .min(farview_facts::now());
     let range = TimeRange::new(end.saturating_sub(TRIAL_RANGE), end);
     let request = SelectRequest { limit: 1, ..SelectRequest::new(range, vec![Matcher::equal(METRIC_NAME, "up")]) };
-    let read = async {
-        let mut frames = StoreClient::new(live.channel.clone()).select(&request, &CallOptions::default()).await?;
-        let mut count = 0;
-        while let Some(decoded) = frames.next().await.transpose()? {
-            if let Frame::Series(series) = decoded.frame {
-                count += series.len() as u64;
-            }
-        }
-        Ok::<_, StoreError>(count)
-    };
-    Some(read.boxed().await.map_err(|error| error.message))
+    let found = read_labels(&live.channel, &request).boxed().await;
+    Some(found.map(|series| series.len() as u64).map_err(|error| error.message))
 }
 
 /// Returns whether new connections reach another process than `known`, with other data. Query services behind a load balancer have the same data.

@@ -64,15 +64,15 @@ pub fn waits_for_upload(flags: &BTreeMap<String, String>, state_file: &str) -> b
 
 /// Returns [`pushed_targets`](crate::Service::pushed_targets) for one series of each target.
 pub fn pushed_targets(series: impl Iterator<Item = farview_model::Labels>) -> Vec<(u32, Labels)> {
-    let remote = series.filter(|labels| is_remote(labels.get("instance").unwrap_or_default()));
-    let hash = |labels: &farview_model::Labels| labels.only(|name| ["job", "instance"].contains(&name)).hash64() as u32;
-    let mut found = Vec::from_iter(remote.map(|labels| (hash(&labels), labels)));
+    let mut found = Vec::from_iter(series.filter_map(|labels| Some((target_hash(&labels)?, labels))));
     found.sort_unstable();
     found.truncate(4 * MAX_TARGETS);
     found.iter().map(|(hash, labels)| (*hash, labels.without(|name| name == "instance").to_map())).collect()
 }
 
-/// Returns whether an `instance` names the same target for all servers. Each one has its own `localhost`.
-pub fn is_remote(instance: &str) -> bool {
-    !["localhost:", "127.0.0.1:", "[::1]:"].iter().any(|host| instance.starts_with(host))
+/// Returns the hash by which the target of a series is compared between servers. Each server has its own `localhost`, so that has none.
+pub fn target_hash(labels: &farview_model::Labels) -> Option<u32> {
+    let instance = labels.get("instance").unwrap_or_default();
+    let is_local = ["localhost:", "127.0.0.1:", "[::1]:"].iter().any(|host| instance.starts_with(host));
+    (!is_local).then(|| labels.only(|name| ["job", "instance"].contains(&name)).hash64() as u32)
 }
