@@ -177,6 +177,36 @@ async fn the_backlog_of_an_agent_without_a_replica_label_corrects_the_alerts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_incident_of_a_new_agent_is_sent_although_the_receiver_restarts_while_it_is_cut_off() {
+    const RULES: &str = "groups: [{name: a, rules: [{alert: Failed, expr: 'failed > 0'}, {alert: On, expr: up}]}]";
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let mut flags = rule_arguments(dir.path(), RULES, &inbox);
+    flags.push("--no-farview.compaction".to_owned());
+    let (mut all, url) = crate::receive::start_all(dir.path(), &Vec::from_iter(flags.iter().map(String::as_str))).await;
+    let began = now() - 8 * 60_000;
+    let cut_off = began + 2 * 60_000;
+    let incident = cut_off + 60_000..cut_off + 90_000;
+    let of_node = |node: &str, until: i64| {
+        let times = scrapes(began, until);
+        let failed = |time: &i64| (*time, f64::from(node == "cut-off" && incident.contains(time)));
+        [
+            series("", "up", node, times.iter().map(|time| (*time, 1.0))),
+            series("", "failed", node, times.iter().map(failed)),
+        ]
+    };
+    push(&url, &[of_node("cut-off", cut_off), of_node("healthy", now())].concat()).await;
+    arrival(&inbox, "On", 0, Received::is_firing).await;
+    all.kill().await.unwrap();
+    let restarted = now();
+    all.restart().unwrap();
+    all.ready().await.unwrap();
+    arrival(&inbox, "On", restarted, Received::is_firing).await;
+    push(&url, &of_node("cut-off", now())).await;
+    assert!(incident.contains(&arrival(&inbox, "Failed", 0, Received::is_firing).await.starts_at));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_alert_on_a_range_is_not_resolved_before_the_silence_of_its_sender_can_be_known() {
     const RULES: &str = "groups: [{name: a, rules: [{alert: Hot, expr: 'last_over_time(hot[6s]) > 0'}]}]";
     let dir = tempfile::tempdir().unwrap();

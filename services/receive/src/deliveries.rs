@@ -79,6 +79,8 @@ pub(crate) struct Sampled {
 struct Backlog {
     /// Some of its series, with their external labels.
     series: BTreeSet<(Labels, SeriesId)>,
+    /// The time of the first refusal.
+    began: i64,
     /// The age of its samples when the first request was refused.
     usual_delay: i64,
     /// The time of the last refused sample.
@@ -184,6 +186,7 @@ impl Deliveries {
             }
             let backlog = backlogs.entry(sender).or_insert(Backlog {
                 series: BTreeSet::new(),
+                began: now,
                 usual_delay: (arrived - times.maxt).max(0),
                 refused_until: times.maxt,
                 arrived_until: times.mint - 1,
@@ -229,7 +232,9 @@ impl Deliveries {
         };
         let senders = targets.iter().take(MAX_SENDERS).map(|(key, all)| (key.clone(), named(key, describe(key, all))));
         let mut senders = BTreeMap::from_iter(senders);
-        self.follow_outages(&targets, &mut senders, slots, now);
+        let early = if slots.is_empty() { BTreeMap::new() } else { std::mem::take(&mut *self.early.lock()) };
+        let late = self.follow_newcomers(&targets, &senders, &early, slots, now);
+        self.follow_outages(&targets, &mut senders, &early, slots, now);
         let mut awaited = std::mem::take(&mut *self.awaited_twins.lock());
         for (key, info) in &mut senders {
             self.late.update(&info.name, &targets[key], slots, now);
@@ -250,10 +255,6 @@ impl Deliveries {
         let silent = BTreeSet::from_iter(silent.map(|info| &info.name));
         self.silent_labels.lock().retain(|name, _| silent.contains(name));
         let mut backlogs = self.backlogs.lock();
-        // Rules wait for a sender whose request was refused.
-        let unawaited = senders.iter().filter(|((labels, _), _)| !backlogs.contains_key(labels));
-        let late = self.newcomers.lock().update(unawaited.map(|(key, info)| (info, &targets[key][..])), slots, now);
-        late.iter().for_each(|entry| self.late.adopt(entry, now));
         backlogs.retain(|_, backlog| backlog.update(head, now));
         for (labels, backlog) in backlogs.iter() {
             let info = senders
@@ -265,7 +266,37 @@ impl Deliveries {
         drop(backlogs);
         self.add_other_tenants(&mut senders);
         let of_rulers = streams.iter().flat_map(|stream| self.follow_rulers(stream, slots, now)).take(MAX_SENDERS);
-        *self.announced.lock() = (senders.into_values().chain(of_rulers).collect(), slots);
+        *self.announced.lock() = (senders.values().cloned().chain(of_rulers).collect(), slots);
+        // A ruler that learns of a backlog must also learn that a part of it is outstanding.
+        late.into_iter().for_each(|(key, after)| self.late.report(&senders[&key], after, now));
+    }
+
+    /// Returns the late backlogs of senders that were not steady, each with the scrape before it. Their other series are followed as in an outage.
+    fn follow_newcomers(
+        &self,
+        targets: &Targets<'_>,
+        senders: &BTreeMap<Key, SenderInfo>,
+        early: &BTreeMap<Labels, i64>,
+        slots: Slots,
+        now: i64,
+    ) -> Vec<(Key, i64)> {
+        let mut newcomers = self.newcomers.lock();
+        newcomers.begin_round(slots, now);
+        let mut found = Vec::new();
+        for (key @ (labels, _), info) in senders {
+            let sender = newcomers::Sender {
+                targets: &targets[key],
+                is_steady: info.is_steady,
+                awaited_since: self.backlogs.lock().get(labels).map(|backlog| backlog.began),
+                early: early.get(labels).copied(),
+            };
+            if let Some(after) = newcomers.update(&sender, now) {
+                let outages = &mut self.outages.lock().0;
+                outages.entry(key.clone()).or_insert_with(|| Outage::new(info, now)).add_backlog(after, now);
+                found.push((key.clone(), after));
+            }
+        }
+        found
     }
 
     /// Returns the entries about the rulers that write to a tenant, and keeps those that have to outlast their series.
@@ -396,12 +427,18 @@ impl Deliveries {
         targets
     }
 
-    fn follow_outages(&self, targets: &Targets<'_>, senders: &mut BTreeMap<Key, SenderInfo>, slots: Slots, now: i64) {
+    fn follow_outages(
+        &self,
+        targets: &Targets<'_>,
+        senders: &mut BTreeMap<Key, SenderInfo>,
+        early: &BTreeMap<Labels, i64>,
+        slots: Slots,
+        now: i64,
+    ) {
         let (outages, searched) = &mut *self.outages.lock();
         let is_due = !(0..SEARCH_INTERVAL).contains(&(now - *searched));
         let read = self.announced.lock().1;
         let has_started = read.is_empty();
-        let early = if slots.is_empty() { BTreeMap::new() } else { std::mem::take(&mut *self.early.lock()) };
         let mut delayed = self.delayed.lock();
         delayed.retain(|_, ended| now - *ended < MIN_PAUSE);
         let mut due = Vec::new();

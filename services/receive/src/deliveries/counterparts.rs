@@ -62,6 +62,23 @@ impl<'t, 'a> Counterparts<'t, 'a> {
         all.into_values()
     }
 
+    /// Returns whether this member can compare a target with the `running` replicas. `others` are its counterparts in `slots`.
+    ///
+    /// Another member may have all series of a counterpart. One known replica is enough, because the series of each replica have other slots.
+    /// No member would know all agents of a DaemonSet.
+    pub(super) fn is_comparable(
+        &self,
+        own: &Target<'_>,
+        others: &[&Target<'_>],
+        running: &[&Labels],
+        slots: Slots,
+    ) -> bool {
+        let is_known = |replica: &&Labels| {
+            others.iter().any(|one| one.stream.external() == *replica) || self.lacks(replica, &own.up_labels(), slots)
+        };
+        running.is_empty() || running.iter().any(is_known)
+    }
+
     /// Returns whether `slots` show that a replica has no counterpart of the series with these labels.
     pub(super) fn lacks(&self, replica: &Labels, series: &Labels, slots: Slots) -> bool {
         let Some((stream, own)) = self.replicas.get(replica) else { return false };

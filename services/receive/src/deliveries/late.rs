@@ -234,6 +234,16 @@ impl LateBacklogs {
         sender.normalize(now);
     }
 
+    /// Records a late backlog of a sender. It begins after a scrape, and a part of it has just arrived. Times are in ms.
+    pub(super) fn report(&self, sender: &SenderInfo, after: i64, now: i64) {
+        let times = TimeRange::new(after, now);
+        let is_logged = |known: &Sender| known.times().any(|known| known.overlaps(times));
+        if !self.0.lock().senders.get(&sender.name).is_some_and(is_logged) {
+            tracing::warn!("{}", notice::late_backlog(&sender.name, times, now).text);
+        }
+        self.start_watching(sender, Sender { late: vec![(after, now)], ..Sender::default() }, now);
+    }
+
     /// Records a metric that rules may store without a backlog. See [`SenderInfo::reach`].
     pub(super) fn note_result(&self, metric: &str, reach: Option<i64>) {
         let State { senders, is_stored, .. } = &mut *self.0.lock();

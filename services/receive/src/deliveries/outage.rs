@@ -79,6 +79,14 @@ impl Outage {
         }
     }
 
+    /// Follows a [late backlog](super::newcomers) after a scrape, so that rules evaluate its times again only when all of it has arrived.
+    pub(super) fn add_backlog(&mut self, after: i64, now: i64) {
+        self.began = self.began.min(after);
+        self.late_after = LATE_AFTER;
+        self.late_at = now;
+        self.active = now;
+    }
+
     /// Lets the gaps count that have ended in the last minutes, however long they are.
     pub(super) fn take_over_gaps(&mut self, now: i64) {
         self.earlier_gaps = Some(self.gaps_after().min(now - MAX_INTERVAL));

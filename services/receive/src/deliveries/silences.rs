@@ -89,12 +89,8 @@ impl Silence {
                 continue;
             };
             let others = Vec::from_iter(replicas.into_iter().filter(|one| !is_own(one)));
-            // Another member may have all series of this target for one of the replicas.
-            let is_known = |other: &&Labels| {
-                others.iter().any(|one| one.stream.external() == *other)
-                    || counterparts.lacks(other, &own.up_labels(), slots)
-            };
-            found.extend(self.first_of_target(own, &others, times).filter(|_| running.iter().all(is_known)));
+            let first = self.first_of_target(own, &others, times);
+            found.extend(first.filter(|_| counterparts.is_comparable(own, &others, &running, slots)));
             let count = jobs.entry(own.job()).or_default();
             if !others.is_empty() && *count < MAX_COMPARED {
                 *count += 1;

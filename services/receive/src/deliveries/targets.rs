@@ -44,6 +44,7 @@ pub(super) struct Target<'a> {
     /// Its series `up`, if this member has that one.
     up: Option<SeriesRef<'a>>,
     id: SeriesId,
+    key: u64,
     last: i64,
 }
 
@@ -125,6 +126,11 @@ impl<'a> Target<'a> {
         self.id
     }
 
+    /// Returns a hash of its labels and those of its stream. It does not depend on the slots of this member.
+    pub(super) fn key(&self) -> u64 {
+        self.key
+    }
+
     /// Returns the labels of its series `up`.
     pub(super) fn up_labels(&self) -> Labels {
         self.series.labels().with(&Labels::from_pairs([(METRIC_NAME, "up")]))
@@ -181,7 +187,8 @@ impl<'a> ScrapeSeries<'a> {
             *oldest = std::cmp::min_by_key(*oldest, series, last);
             *newest = std::cmp::max_by_key(series, *newest, last);
         }
-        by_labels.into_values().map(move |[first, oldest, newest]| Target {
+        let of_stream = self.stream.external().hash64();
+        by_labels.into_iter().map(move |(hash, [first, oldest, newest])| Target {
             stream: self.stream,
             series: newest,
             behind: Some(oldest).filter(|oldest| !oldest.has_ended() && last(&newest) - last(oldest) > QUEUE_SPREAD),
@@ -189,6 +196,7 @@ impl<'a> ScrapeSeries<'a> {
             has_silent_replica: false,
             up: Some(first).filter(|first| first.metric_name() == "up"),
             id: first.id(),
+            key: hash ^ of_stream,
             last: last_until(self.stream, newest, now),
         })
     }

@@ -1,5 +1,7 @@
 //! Tests what a receiver announces about senders with given series.
 
+mod newcomers;
+
 use super::*;
 use farview_head::point;
 use farview_model::STALE_NAN_BITS;
@@ -210,28 +212,6 @@ fn a_backlog_beside_new_scrapes_lasts_until_it_has_arrived_or_makes_no_progress(
 fn late_minutes(deliveries: &Deliveries) -> Vec<[i64; 2]> {
     let all = deliveries.late.announced().into_iter().flat_map(|info| info.late_backlogs);
     all.map(|times| [times.mint / MINUTE, times.maxt / MINUTE]).collect()
-}
-
-#[test]
-fn the_backlog_of_a_new_sender_is_late_but_a_pause_or_its_usual_delay_is_none() {
-    for (delay, parts, expected) in [
-        (0, vec![(3..=8, 8)], vec![[2, 8]]),
-        (0, vec![(3..=4, 8), (5..=9, 9), (10..=10, 10)], vec![[2, 9]]),
-        (0, vec![(3..=20, 20)], vec![[2, 20]]),
-        (0, vec![(8..=8, 8), (9..=9, 9)], vec![]),
-        (5, vec![(3..=3, 8), (4..=4, 9)], vec![]),
-    ] {
-        let head = Head::new(0);
-        let deliveries = deliveries();
-        add(&head, "up", minutes(0..=2), 1.0);
-        announced(&deliveries, &head, (2 + delay) * MINUTE);
-        announced(&deliveries, &head, 7 * MINUTE);
-        for (scrapes, minute) in parts.clone() {
-            add(&head, "up", minutes(scrapes), 1.0);
-            announced(&deliveries, &head, minute * MINUTE);
-        }
-        assert_eq!(late_minutes(&deliveries), expected, "{parts:?}");
-    }
 }
 
 /// Lets a sender pause from minute 30 to 41, and go on until rules no longer wait for that time.
@@ -1040,5 +1020,25 @@ fn the_series_of_a_silent_agent_may_have_their_own_cluster() {
         }
         let expected = Labels::from_pairs([("cluster", "silent"), ("tenant_id", "t")]);
         assert_eq!(first_sender(&head, 50).other_labels, [expected], "{silent}");
+    }
+}
+
+#[test]
+fn the_backlog_of_one_of_many_agents_is_late_for_a_member_with_some_slots() {
+    for first in [0, 25] {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        let half = Slots::owned_by("one", ["two"], 1);
+        let scrape = |node: usize, until: i64| {
+            for job in 0..10 {
+                let [replica, job] = [format!("node-{node}"), format!("job-{job}")];
+                add_target(&head, [&replica, &job, &replica], minutes(first..=until), 1.0);
+            }
+        };
+        (0..20).for_each(|node| scrape(node, if node == 0 { 30 } else { 38 }));
+        deliveries.round(&head, half, 38 * MINUTE);
+        scrape(0, 38);
+        deliveries.round(&head, half, 38 * MINUTE);
+        assert_eq!(late_minutes(&deliveries), [[30, 38]], "{first}");
     }
 }

@@ -1,0 +1,169 @@
+//! Tests the backlogs of senders in their first 15 minutes.
+
+use super::*;
+use std::ops::RangeInclusive;
+
+/// Returns a member that has run before the sender begins.
+fn running(head: &Head) -> Deliveries {
+    let deliveries = deliveries();
+    announced(&deliveries, head, 0);
+    deliveries
+}
+
+/// Returns the times of scrapes every 15 seconds.
+fn quarters(range: RangeInclusive<i64>) -> impl Iterator<Item = i64> {
+    (range.start() * MINUTE..=range.end() * MINUTE).step_by(15_000)
+}
+
+#[test]
+fn the_backlog_of_a_new_sender_is_late_but_a_pause_or_its_usual_delay_is_none() {
+    for (delay, parts, expected) in [
+        (0, vec![(3..=8, 8)], vec![[2, 8]]),
+        (0, vec![(3..=4, 8), (5..=9, 9), (10..=10, 10)], vec![[2, 9]]),
+        (0, vec![(3..=20, 20)], vec![[2, 20]]),
+        (0, vec![(8..=8, 8), (9..=9, 9)], vec![]),
+        (5, vec![(3..=3, 8), (4..=4, 9)], vec![]),
+        // The new scrapes arrive first, and may make the sender steady.
+        (0, vec![(8..=8, 8), (3..=7, 9)], vec![[2, 9]]),
+        (0, vec![(7..=7, 7), (8..=8, 8), (9..=9, 9), (13..=13, 13), (17..=17, 17), (3..=6, 18)], vec![[2, 18]]),
+    ] {
+        let head = Head::new(0);
+        let deliveries = running(&head);
+        add(&head, "up", minutes(0..=2), 1.0);
+        announced(&deliveries, &head, (2 + delay) * MINUTE);
+        announced(&deliveries, &head, 7 * MINUTE);
+        for (scrapes, minute) in parts.clone() {
+            add(&head, "up", minutes(scrapes), 1.0);
+            announced(&deliveries, &head, minute * MINUTE);
+        }
+        assert_eq!(late_minutes(&deliveries), expected, "{parts:?}");
+    }
+}
+
+#[test]
+fn the_first_delivery_of_a_sender_is_its_history_also_during_a_start() {
+    for is_starting in [false, true] {
+        let head = Head::new(0);
+        let deliveries = if is_starting { deliveries() } else { running(&head) };
+        for part in [0..=2, 3..=6, 7..=10] {
+            let times = TimeRange::new(part.start() * MINUTE, part.end() * MINUTE);
+            deliveries.note_early(&[Sampled { times, ..add(&head, "up", minutes(part), 1.0) }]);
+            announced(&deliveries, &head, 10 * MINUTE);
+        }
+        assert!(late_minutes(&deliveries).is_empty(), "{is_starting}");
+    }
+}
+
+#[test]
+fn a_member_that_starts_or_gets_slots_during_the_cut_finds_the_backlog() {
+    let half = Slots::owned_by("one", ["two"], 1);
+    for earlier in [Slots::default(), half] {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        let scrape = |until: i64| {
+            for job in 0..10 {
+                add_of_job(&head, ["up", &job.to_string()], quarters(0..=until), 1.0);
+            }
+        };
+        scrape(2);
+        deliveries.round(&head, earlier, 2 * MINUTE);
+        announced(&deliveries, &head, 8 * MINUTE - 10_000);
+        scrape(8);
+        announced(&deliveries, &head, 8 * MINUTE);
+        assert_eq!(late_minutes(&deliveries), [[2, 8]]);
+    }
+}
+
+#[test]
+fn a_backlog_that_arrives_before_the_first_round_is_late() {
+    for minute in [8, 20] {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        add(&head, "up", minutes(0..=2), 1.0);
+        let times = TimeRange::new(3 * MINUTE, minute * MINUTE);
+        deliveries.note_early(&[Sampled { times, ..add(&head, "up", minutes(3..=minute), 1.0) }]);
+        announced(&deliveries, &head, minute * MINUTE);
+        assert_eq!(late_minutes(&deliveries), [[2, minute]]);
+    }
+}
+
+#[test]
+fn the_backlog_of_one_agent_is_late_unless_its_replica_has_reached_the_target() {
+    for (cut_off, other, up_of_other, is_late) in [
+        (["", "node", "a"], ["", "node", "b"], 1.0, true),
+        (["a", "node", "a"], ["b", "node", "b"], 1.0, true),
+        (["a", "node", "both"], ["b", "node", "both"], 1.0, false),
+        (["a", "node", "both"], ["b", "node", "both"], 0.0, true),
+    ] {
+        // The other agent may make the sender steady meanwhile.
+        for end in [8, 20] {
+            let head = Head::new(0);
+            let deliveries = running(&head);
+            for minute in 1..=end {
+                add_target(&head, cut_off, quarters(0..=minute.min(2)), 1.0);
+                add_target(&head, other, quarters(0..=minute), up_of_other);
+                announced(&deliveries, &head, minute * MINUTE);
+            }
+            add_target(&head, cut_off, quarters(0..=end), 1.0);
+            announced(&deliveries, &head, end * MINUTE);
+            assert_eq!(late_minutes(&deliveries), Vec::from_iter(is_late.then_some([2, end])), "{cut_off:?} {end}");
+        }
+    }
+}
+
+#[test]
+fn two_replicas_that_deliver_together_do_not_answer_for_each_other() {
+    let head = Head::new(0);
+    let deliveries = running(&head);
+    for minute in [2, 8] {
+        for replica in ["a", "b"] {
+            add_target(&head, [replica, "node", "both"], quarters(0..=minute), 1.0);
+        }
+        announced(&deliveries, &head, minute * MINUTE);
+    }
+    assert_eq!(late_minutes(&deliveries), [[2, 8]]);
+}
+
+#[test]
+fn a_refusal_covers_only_the_scrapes_that_were_not_late_yet() {
+    for (refused, expected) in [(3, vec![]), (7, vec![[2, 8]])] {
+        let head = Head::new(0);
+        let deliveries = running(&head);
+        let up = add(&head, "up", minutes(0..=2), 1.0);
+        announced(&deliveries, &head, 2 * MINUTE);
+        for minute in refused..=7 {
+            let times = TimeRange::new(3 * MINUTE, 3 * MINUTE);
+            let request = vec![Sampled { external: up.external.clone(), key: up.key.clone(), times }];
+            deliveries.note_backlog(request, Slots::ALL, minute * MINUTE, minute * MINUTE);
+            announced(&deliveries, &head, minute * MINUTE);
+        }
+        add(&head, "up", minutes(3..=8), 1.0);
+        announced(&deliveries, &head, 8 * MINUTE);
+        assert_eq!(late_minutes(&deliveries), expected, "{refused}");
+    }
+}
+
+#[test]
+fn rules_wait_for_the_other_series_of_a_late_backlog() {
+    let head = Head::new(0);
+    let deliveries = running(&head);
+    let backlog = |up: i64, errors: i64| {
+        add(&head, "up", quarters(0..=up), 1.0);
+        add(&head, "errors", quarters(0..=errors), 1.0);
+        announced(&deliveries, &head, up * MINUTE).unwrap().backlog_after.map(|time| time / MINUTE)
+    };
+    assert_eq!([backlog(2, 2), backlog(8, 2), backlog(9, 5), backlog(10, 10)], [None, Some(2), Some(5), None]);
+}
+
+#[test]
+fn a_sender_is_remembered_after_its_series_have_left_the_memory() {
+    let head = Head::new(0);
+    let deliveries = running(&head);
+    add(&head, "up", minutes(0..=2), 1.0);
+    announced(&deliveries, &head, 2 * MINUTE);
+    let head = Head::new(0);
+    announced(&deliveries, &head, 200 * MINUTE);
+    add(&head, "up", minutes(100..=210), 1.0);
+    announced(&deliveries, &head, 210 * MINUTE);
+    assert_eq!(late_minutes(&deliveries), [[2, 210]]);
+}
