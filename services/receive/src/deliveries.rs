@@ -23,6 +23,7 @@ mod late;
 mod newcomers;
 mod origins;
 mod outage;
+mod progress;
 mod rhythm;
 mod rulers;
 mod scrapes;
@@ -290,7 +291,9 @@ impl Deliveries {
                 awaited_since: self.backlogs.lock().get(labels).map(|backlog| backlog.began),
                 early: early.get(labels).copied(),
             };
-            if let Some(after) = newcomers.update(&sender, now) {
+            let findings = newcomers.update(&sender, now);
+            self.late.watch_newcomer(info, findings.missed, sender.targets, now);
+            if let Some(after) = findings.backlog_after {
                 let outages = &mut self.outages.lock().0;
                 outages.entry(key.clone()).or_insert_with(|| Outage::new(info, now)).add_backlog(after, now);
                 found.push((key.clone(), after));

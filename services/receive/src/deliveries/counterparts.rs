@@ -62,6 +62,16 @@ impl<'t, 'a> Counterparts<'t, 'a> {
         all.into_values()
     }
 
+    /// Returns the other replicas of each target, by its [key](Target::key).
+    pub(super) fn by_target(&self) -> BTreeMap<u64, Vec<&'t Target<'a>>> {
+        let mut all = BTreeMap::new();
+        for replicas in self.targets() {
+            let others = |key: u64| replicas.iter().copied().filter(|other| other.key() != key).collect();
+            all.extend(replicas.iter().map(|own| (own.key(), others(own.key()))));
+        }
+        all
+    }
+
     /// Returns whether this member can compare a target with the `running` replicas. `others` are its counterparts in `slots`.
     ///
     /// Another member may have all series of a counterpart. One known replica is enough, because the series of each replica have other slots.

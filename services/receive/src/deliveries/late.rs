@@ -170,6 +170,16 @@ impl LateBacklogs {
         self.start_watching(sender, Sender { gaps, ..Sender::default() }, now);
     }
 
+    /// Like [`Self::watch`], for the scrapes of a sender that is not steady, unless a replica has them. Such senders may be many jobs that have
+    /// ended, so they get only half of the room.
+    pub(super) fn watch_newcomer(&self, sender: &SenderInfo, mut gaps: Vec<Missed>, targets: &[Target<'_>], now: i64) {
+        gaps.retain(|gap| gap.count_arrived(targets.iter()) == 0);
+        let has_room = || self.0.lock().senders.values().filter(|one| !one.gaps.is_empty()).count() < MAX_SENDERS / 2;
+        if !gaps.is_empty() && has_room() {
+            self.watch(sender, gaps, targets, now);
+        }
+    }
+
     /// Watches the times in which a twin of a sender is silent.
     pub(super) fn watch_silence(&self, sender: &SenderInfo, silence: Silence, now: i64) {
         let known = self.0.lock().senders.get(&sender.name).map(|known| known.silences.clone()).unwrap_or_default();

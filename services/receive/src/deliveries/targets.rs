@@ -43,6 +43,8 @@ pub(super) struct Target<'a> {
     pub(super) has_silent_replica: bool,
     /// Its series `up`, if this member has that one.
     up: Option<SeriesRef<'a>>,
+    /// The series whose last scrape is the oldest.
+    slowest: SeriesRef<'a>,
     id: SeriesId,
     key: u64,
     last: i64,
@@ -131,6 +133,11 @@ impl<'a> Target<'a> {
         self.key
     }
 
+    /// Returns the target as the slowest queue of its agent has delivered it. The result has another key.
+    pub(super) fn in_slowest_queue(&self) -> Self {
+        Self { series: self.slowest, key: !self.key, last: self.last.min(self.slowest.range().maxt), ..*self }
+    }
+
     /// Returns the labels of its series `up`.
     pub(super) fn up_labels(&self) -> Labels {
         self.series.labels().with(&Labels::from_pairs([(METRIC_NAME, "up")]))
@@ -195,6 +202,7 @@ impl<'a> ScrapeSeries<'a> {
             is_probe: probing_jobs.contains(&newest.get("job")),
             has_silent_replica: false,
             up: Some(first).filter(|first| first.metric_name() == "up"),
+            slowest: oldest,
             id: first.id(),
             key: hash ^ of_stream,
             last: last_until(self.stream, newest, now),

@@ -241,19 +241,21 @@ fn a_backlog_that_begins_after_the_wait_is_reported_until_its_last_part_has_arri
     }
 }
 
-#[tokio::test]
-async fn gaps_and_late_backlogs_outlast_their_receiver() {
+/// Returns a new member that has read what an old one has stored.
+async fn restart(old: Deliveries, now: i64) -> Deliveries {
     let folder = tempfile::tempdir().unwrap();
     let metrics = BucketMetrics::register(&mut Default::default());
     let bucket = BucketConfig::folder(folder.path().to_owned()).create(metrics).unwrap();
-    let restart = async |old: Deliveries, now: i64| {
-        let new = deliveries();
-        for member in [&old, &old, &new] {
-            member.late.sync(&bucket, now).await.unwrap();
-        }
-        assert!(old.late.is_stored() && new.late.is_stored());
-        new
-    };
+    let new = deliveries();
+    for member in [&old, &old, &new] {
+        member.late.sync(&bucket, now).await.unwrap();
+    }
+    assert!(old.late.is_stored() && new.late.is_stored());
+    new
+}
+
+#[tokio::test]
+async fn gaps_and_late_backlogs_outlast_their_receiver() {
     let second = restart(after_a_pause(&Head::new(0)), 43 * MINUTE).await;
     let head = Head::new(0);
     add(&head, "up", minutes(31..=40), 1.0);

@@ -167,3 +167,55 @@ fn a_sender_is_remembered_after_its_series_have_left_the_memory() {
     announced(&deliveries, &head, 210 * MINUTE);
     assert_eq!(late_minutes(&deliveries), [[2, 210]]);
 }
+
+#[tokio::test]
+async fn a_backlog_that_a_member_has_accepted_just_before_its_end_is_late() {
+    for (resumed, expected) in [(2, vec![[2, 8]]), (8, vec![])] {
+        let head = Head::new(0);
+        let deliveries = running(&head);
+        for minute in 0..8 {
+            add(&head, "up", quarters(0..=minute.min(2)), 1.0);
+            announced(&deliveries, &head, minute * MINUTE);
+        }
+        add(&head, "up", quarters(resumed..=8), 1.0);
+        let deliveries = restart(deliveries, 8 * MINUTE).await;
+        announced(&deliveries, &head, 8 * MINUTE);
+        assert_eq!(late_minutes(&deliveries), expected, "{resumed}");
+    }
+}
+
+#[test]
+fn the_backlog_of_one_queue_is_late() {
+    let head = Head::new(0);
+    let deliveries = running(&head);
+    for minute in 0..=8 {
+        add(&head, "up", quarters(0..=minute), 1.0);
+        add(&head, "scrape_series_added", quarters(0..=if minute < 8 { minute.min(2) } else { 8 }), 1.0);
+        announced(&deliveries, &head, minute * MINUTE);
+    }
+    assert_eq!(late_minutes(&deliveries), [[2, 8]]);
+}
+
+#[test]
+fn a_sender_that_is_always_late_has_no_backlog_after_a_restart() {
+    let head = Head::new(0);
+    let deliveries = deliveries();
+    for minute in 2..10 {
+        add(&head, "up", quarters(0..=minute), 1.0);
+        assert_eq!(announced(&deliveries, &head, (minute + 2) * MINUTE).unwrap().backlog_after, None);
+    }
+    assert!(late_minutes(&deliveries).is_empty());
+}
+
+#[test]
+fn a_job_that_pushes_its_scrapes_at_the_end_of_each_run_has_no_backlog() {
+    let head = Head::new(0);
+    let deliveries = running(&head);
+    for minute in 1..40 {
+        if minute % 10 == 3 {
+            add(&head, "up", quarters(minute - 3..=minute), 1.0);
+        }
+        assert_eq!(announced(&deliveries, &head, minute * MINUTE).and_then(|info| info.backlog_after), None);
+    }
+    assert!(late_minutes(&deliveries).is_empty());
+}
