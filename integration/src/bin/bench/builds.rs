@@ -91,7 +91,9 @@ fn binary_in(folder: &Path) -> PathBuf {
 
 fn compile(folder: &Path) -> anyhow::Result<PathBuf> {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(["build", "--profile", "dist", "-p", "farview", "--target-dir", "target"]).current_dir(folder);
+    // These are the arguments of `packaging/compile`, so a release needs no second build.
+    cargo.args(["rustc", "--profile", "dist", "-p", "farview", "--bin", "farview", "--target-dir", "target"]);
+    cargo.args(["--", "-C", "target-feature=+crt-static"]).current_dir(folder);
     ensure!(cargo.status().context("cannot run cargo")?.success(), "the build in {} failed", folder.display());
     Ok(binary_in(folder))
 }
