@@ -124,7 +124,7 @@ impl Newcomers {
                     progress.note_late(first, unawaited_until);
                 }
             }
-            findings.backlog_after = progress.take_backlog().into_iter().chain(findings.backlog_after).min();
+            findings.backlog_after = progress.take_backlog(now).into_iter().chain(findings.backlog_after).min();
             if sender.is_steady {
                 progress.end_at(now);
             } else if findings.missed.len() < MAX_STORED {

@@ -3,11 +3,13 @@
 use super::late::Missed;
 use super::rhythm::interval_of;
 use super::targets::Target;
-use super::times::MIN_PAUSE;
+use super::times::{MIN_PAUSE, QUEUE_SPREAD};
 use farview_model::TimeRange;
 
 /// Time for which a gap is watched after the scrapes have resumed, in ms.
 const GAP_WATCHED_FOR: i64 = 3_600_000;
+/// Time after a late backlog in which a shorter delay counts as its rest, in ms.
+const REST_WITHIN: i64 = 120_000;
 
 /// A scrape that has arrived in a gap. Times are in ms.
 #[derive(Clone, Copy)]
@@ -37,6 +39,8 @@ pub(super) struct Progress {
     lowest_age: i64,
     /// Late scrapes that are not reported yet, because the target may always be so late.
     unreported: Option<LateScrapes>,
+    /// The time at which scrapes were last reported that were a minute later than usual.
+    reported: Option<i64>,
     /// The scrape after which the last result of [`Self::take_missed`] begins.
     missed_after: Option<i64>,
     /// The time of the last round in which it was in memory.
@@ -52,6 +56,7 @@ impl Progress {
             usual_delay: None,
             lowest_age: i64::MAX,
             unreported: None,
+            reported: None,
             missed_after: None,
             seen: now,
         };
@@ -64,9 +69,11 @@ impl Progress {
         Self { usual_delay: Some((now - target.first()).max(0)), ..Self::loaded(target, target.last(), now) }
     }
 
-    /// Reads the new scrapes. Returns those that were over a minute later than usual at the time up to which rules have gone on.
+    /// Reads the new scrapes. Returns those that were late at the time up to which rules have gone on.
     pub(super) fn update(&mut self, target: &Target<'_>, unawaited_until: i64, now: i64) -> Vec<Arrival> {
-        let late_until = unawaited_until - self.usual_delay.unwrap_or(0) - MIN_PAUSE;
+        let normal_delay =
+            if self.is_catching_up(now) { QUEUE_SPREAD } else { self.usual_delay.unwrap_or(0) + MIN_PAUSE };
+        let late_until = unawaited_until - normal_delay;
         let mut arrived = self.fill(target, target.last());
         let delay = arrived.first().map(|oldest| (now - oldest.time).max(0));
         self.usual_delay = delay.into_iter().chain(self.usual_delay).min();
@@ -74,6 +81,10 @@ impl Progress {
         self.seen = now;
         arrived.retain(|scrape| scrape.time <= late_until);
         arrived
+    }
+
+    fn is_catching_up(&self, now: i64) -> bool {
+        self.reported.is_some_and(|time| now - time < REST_WITHIN)
     }
 
     /// Removes the scrapes up to a time from the gaps, and returns them.
@@ -100,9 +111,13 @@ impl Progress {
         self.unreported = Some(LateScrapes { after: known.after.min(new.after), delay: known.delay.max(new.delay) });
     }
 
-    /// Returns the scrape before the late ones, once the target has shown that it can be a minute earlier.
-    pub(super) fn take_backlog(&mut self) -> Option<i64> {
-        self.unreported.take_if(|late| late.delay - MIN_PAUSE >= self.lowest_age).map(|late| late.after)
+    /// Returns the scrape before the late ones, once the target has shown that it can be a minute earlier, or if they are the rest of a backlog.
+    pub(super) fn take_backlog(&mut self, now: i64) -> Option<i64> {
+        if self.unreported?.delay - MIN_PAUSE >= self.lowest_age {
+            self.reported = Some(now);
+        }
+        let is_backlog = self.is_catching_up(now);
+        self.unreported.take_if(|_| is_backlog).map(|late| late.after)
     }
 
     /// Returns its first missed scrape, once that would be late at a time. It returns each one only once.

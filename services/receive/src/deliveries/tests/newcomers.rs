@@ -185,6 +185,24 @@ async fn a_backlog_that_a_member_has_accepted_just_before_its_end_is_late() {
 }
 
 #[test]
+fn a_backlog_lasts_until_the_sender_is_on_time_but_a_higher_delay_ends_it_too() {
+    for (final_delay, end) in [(0, 10), (2, 11)] {
+        let head = Head::new(0);
+        let deliveries = running(&head);
+        // From minute 2 to 5, it is cut off. Then it delivers three scrapes in the time of two.
+        for step in 0..56 {
+            let scrape = match step {
+                0..20 => step.min(8),
+                _ => (8 + (step - 20) * 3 / 2).min(step - final_delay),
+            };
+            add(&head, "up", (0..=scrape).map(|number| number * 15_000), 1.0);
+            announced(&deliveries, &head, step * 15_000);
+        }
+        assert_eq!(late_minutes(&deliveries), [[2, end]], "{final_delay}");
+    }
+}
+
+#[test]
 fn the_backlog_of_one_queue_is_late() {
     let head = Head::new(0);
     let deliveries = running(&head);
