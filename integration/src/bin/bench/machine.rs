@@ -1,6 +1,5 @@
 //! Describes the machine and the peers, and detects other work on the machine.
 
-use crate::builds::output;
 use crate::{Args, usage};
 use anyhow::Context;
 use regex::Regex;
@@ -29,7 +28,11 @@ pub(crate) fn describe(args: &Args) -> anyhow::Result<String> {
 fn version(binary: &Path) -> anyhow::Result<String> {
     // Debian's VictoriaMetrics prints no version, so `integration/tools/victoriametrics` writes it to a file.
     let noted = std::fs::read_to_string(binary.with_extension("version")).unwrap_or_default();
-    let text = output(Command::new(binary).arg("--version"))? + " " + &noted;
+    let printed = Command::new(binary).arg("--version").output();
+    let printed = printed.with_context(|| format!("cannot run {}", binary.display()))?;
+    // Some versions of Thanos print it to standard error.
+    let text =
+        [String::from_utf8_lossy(&printed.stdout), String::from_utf8_lossy(&printed.stderr), noted.into()].join(" ");
     Ok(Regex::new(r"\d+\.\d+\.\d+")?.find(&text).map_or("of an unknown version", |found| found.as_str()).to_owned())
 }
 
