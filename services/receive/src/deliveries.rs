@@ -293,10 +293,11 @@ impl Deliveries {
             };
             let findings = newcomers.update(&sender, now);
             self.late.watch_newcomer(info, findings.missed, sender.targets, now);
-            if let Some(after) = findings.backlog_after {
+            found.extend(findings.backlog_after.map(|after| (key.clone(), after)));
+            // A slow import would cause a warning for the series that have ended in its history.
+            if let Some(after) = findings.backlog_after.filter(|_| findings.is_outage) {
                 let outages = &mut self.outages.lock().0;
                 outages.entry(key.clone()).or_insert_with(|| Outage::new(info, now)).add_backlog(after, now);
-                found.push((key.clone(), after));
             }
         }
         found

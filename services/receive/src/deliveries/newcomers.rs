@@ -49,6 +49,8 @@ pub(super) struct Sender<'t, 'a> {
 pub(super) struct Findings {
     /// The time of the scrape before a late backlog that has arrived, in ms.
     pub(super) backlog_after: Option<i64>,
+    /// Whether that backlog is of a target that has been on time.
+    pub(super) is_outage: bool,
     /// The scrapes that have become overdue.
     pub(super) missed: Vec<Missed>,
 }
@@ -124,7 +126,10 @@ impl Newcomers {
                     progress.note_late(first, unawaited_until);
                 }
             }
-            findings.backlog_after = progress.take_backlog(now).into_iter().chain(findings.backlog_after).min();
+            if let Some(after) = progress.take_backlog(now) {
+                findings.backlog_after = Some(after.min(findings.backlog_after.unwrap_or(i64::MAX)));
+                findings.is_outage |= progress.has_been_on_time();
+            }
             if sender.is_steady {
                 progress.end_at(now);
             } else if findings.missed.len() < MAX_STORED {

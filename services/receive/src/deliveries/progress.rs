@@ -83,6 +83,11 @@ impl Progress {
         arrived
     }
 
+    /// Returns whether it has delivered scrapes as they happened. An import of history does not.
+    pub(super) fn has_been_on_time(&self) -> bool {
+        self.usual_delay.is_some_and(|delay| delay < MIN_PAUSE)
+    }
+
     fn is_catching_up(&self, now: i64) -> bool {
         self.reported.is_some_and(|time| now - time < REST_WITHIN)
     }

@@ -152,7 +152,24 @@ fn rules_wait_for_the_other_series_of_a_late_backlog() {
         add(&head, "errors", quarters(0..=errors), 1.0);
         announced(&deliveries, &head, up * MINUTE).unwrap().backlog_after.map(|time| time / MINUTE)
     };
-    assert_eq!([backlog(2, 2), backlog(8, 2), backlog(9, 5), backlog(10, 10)], [None, Some(2), Some(5), None]);
+    assert_eq!([backlog(0, 0), backlog(2, 2)], [None; 2]);
+    assert_eq!([backlog(8, 2), backlog(9, 5), backlog(10, 10)], [Some(2), Some(5), None]);
+}
+
+#[test]
+fn a_slow_import_causes_no_warning() {
+    // The member may have got further slots after the first request.
+    for earlier in [Slots::ALL, Slots::owned_by("one", ["two"], 1)] {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        deliveries.round(&head, earlier, 0);
+        for (delivered, minute) in [(0, 5), (1, 8), (5, 9)] {
+            add(&head, "up", quarters(0..=delivered), 1.0);
+            add(&head, "ended", quarters(0..=delivered.min(1)), 1.0);
+            assert_eq!(announced(&deliveries, &head, minute * MINUTE).unwrap().backlog_after, None, "{minute}");
+        }
+        assert_eq!(late_minutes(&deliveries).len(), 1);
+    }
 }
 
 #[test]
