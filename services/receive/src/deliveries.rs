@@ -7,7 +7,7 @@
 //! Both are read from the series in memory, so it does not matter which member gets the requests. Each member announces what its own slots
 //! show, and the query services put that together. [`outage`] follows the other series of a sender that is late.
 //! [`twins`] looks at a pair with one silent agent, and [`stopped`] at agents without a replica label. [`newcomers`] follows the
-//! senders that are not steady yet.
+//! new targets, and the senders that are not steady yet.
 //!
 //! For example, the network of `west` fails at 12:00. Answers that can have its series say so from about 12:01 on, and rules keep its alerts.
 //! That ends when its backlog has arrived.
@@ -32,6 +32,7 @@ mod stopped;
 mod targets;
 mod times;
 mod twins;
+mod waits;
 
 use crate::config::TenantFlags;
 use clocks::FastClocks;
@@ -50,6 +51,7 @@ use stopped::Stopped;
 use targets::{Key, ScrapeSeries, Target, Targets};
 use times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE};
 use twins::{AwaitedTwin, Twins};
+use waits::Waits;
 
 /// A sender has caught up if its samples are at most this much older than they were before the refusal, in ms.
 const CAUGHT_UP_WITHIN: i64 = 5_000;
@@ -136,6 +138,7 @@ pub(crate) struct Deliveries {
     silent_labels: Mutex<BTreeMap<String, SilentLabels>>,
     pub(crate) late: LateBacklogs,
     newcomers: Mutex<Newcomers>,
+    waits: Mutex<Waits>,
     clocks: Mutex<FastClocks>,
     /// For each sender, the times of its last scrapes without a break that the volume of Thanos has.
     at_thanos: Mutex<BTreeMap<Labels, TimeRange>>,
@@ -255,6 +258,7 @@ impl Deliveries {
         let silent = senders.values().filter(|info| info.unanswered_since.is_some());
         let silent = BTreeSet::from_iter(silent.map(|info| &info.name));
         self.silent_labels.lock().retain(|name, _| silent.contains(name));
+        self.note_waits(&senders, now);
         let mut backlogs = self.backlogs.lock();
         backlogs.retain(|_, backlog| backlog.update(head, now));
         for (labels, backlog) in backlogs.iter() {
@@ -272,7 +276,14 @@ impl Deliveries {
         late.into_iter().for_each(|(key, after)| self.late.report(&senders[&key], after, now));
     }
 
-    /// Returns the late backlogs of senders that were not steady, each with the scrape before it. Their other series are followed as in an outage.
+    /// Records since when rules wait for each sender.
+    fn note_waits(&self, senders: &BTreeMap<Key, SenderInfo>, now: i64) {
+        let outages = &self.outages.lock().0;
+        self.waits.lock().update(senders, |key| outages.get(key).map(Outage::began), now);
+    }
+
+    /// Returns the late backlogs of new senders and targets, each with the time before it. The other series of a new sender are followed as in
+    /// an outage.
     fn follow_newcomers(
         &self,
         targets: &Targets<'_>,
@@ -282,16 +293,17 @@ impl Deliveries {
         now: i64,
     ) -> Vec<(Key, i64)> {
         let mut newcomers = self.newcomers.lock();
-        newcomers.begin_round(slots, now);
+        newcomers.begin_round(slots, self.late.first_start(now));
         let mut found = Vec::new();
         for (key @ (labels, _), info) in senders {
+            let refused_since = self.backlogs.lock().get(labels).map(|backlog| backlog.began);
             let sender = newcomers::Sender {
                 targets: &targets[key],
                 is_steady: info.is_steady,
-                awaited_since: self.backlogs.lock().get(labels).map(|backlog| backlog.began),
+                awaited_since: self.waits.lock().since(key).into_iter().chain(refused_since).min(),
                 early: early.get(labels).copied(),
             };
-            let findings = newcomers.update(&sender, now);
+            let findings = newcomers.update(sender, now);
             self.late.watch_newcomer(info, findings.missed, sender.targets, now);
             found.extend(findings.backlog_after.map(|after| (key.clone(), after)));
             // A slow import would cause a warning for the series that have ended in its history.

@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Time for which a gap is watched, in ms. By default, receivers refuse older samples.
-const WATCHED_FOR: i64 = 7 * 24 * 3_600_000;
+pub(super) const WATCHED_FOR: i64 = 7 * 24 * 3_600_000;
 /// Time for which the doctor is told of a late backlog, in ms.
 const REPORTED_FOR: i64 = 3 * 3_600_000;
 /// Maximum number of senders with watched gaps.
@@ -50,6 +50,12 @@ pub(super) struct Missed {
 }
 
 impl Missed {
+    /// Describes the scrapes of a target between its last one and a time, in ms.
+    pub(super) fn after(target: &Target<'_>, until: i64) -> Self {
+        let job = target.job().to_owned();
+        Self { around: (target.last(), until), job, instance: target.instance().to_owned(), arrived: 0 }
+    }
+
     fn is_same(&self, other: &Self) -> bool {
         self.around == other.around && self.job == other.job && self.instance == other.instance
     }
@@ -79,6 +85,9 @@ struct Sender {
     /// In the entry [`RESULTS`], the metrics that query services have named, each with its [`SenderInfo::reach`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     reaches: BTreeMap<String, i64>,
+    /// In the entry [`RESULTS`], the time of the first start of the receivers, in ms.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    first_start: Option<i64>,
 }
 
 impl Sender {
@@ -134,13 +143,15 @@ fn add(all: &mut Senders, others: Senders, now: i64) {
         own.silences.extend(other.silences);
         own.late.extend(other.late);
         own.metrics.extend(other.metrics);
+        own.first_start = own.first_start.into_iter().chain(other.first_start).min();
         for (metric, reach) in other.reaches {
             own.add_reach(metric, reach);
         }
     }
     all.retain(|_, sender| {
         sender.normalize(now);
-        sender.is_watched() || !sender.late.is_empty() || !sender.metrics.is_empty() || !sender.reaches.is_empty()
+        let has_results = !sender.metrics.is_empty() || !sender.reaches.is_empty() || sender.first_start.is_some();
+        sender.is_watched() || !sender.late.is_empty() || has_results
     });
 }
 
@@ -158,6 +169,14 @@ struct State {
 pub(crate) struct LateBacklogs(Mutex<State>);
 
 impl LateBacklogs {
+    /// Returns the time of the first start of the receivers. That is `now`, unless an earlier one is known. Both are in ms.
+    pub(super) fn first_start(&self, now: i64) -> i64 {
+        let State { senders, is_stored, .. } = &mut *self.0.lock();
+        let known = &mut senders.entry(RESULTS.to_owned()).or_default().first_start;
+        *is_stored &= known.is_some();
+        *known.get_or_insert(now)
+    }
+
     /// Watches the gaps of an outage that has ended at a time, in ms. `targets` are those of the sender.
     pub(super) fn watch(&self, sender: &SenderInfo, mut gaps: Vec<Missed>, targets: &[Target<'_>], now: i64) {
         if let Some(known) = self.0.lock().senders.get(&sender.name) {

@@ -1,27 +1,30 @@
-//! Keeps the gaps and the usual delay of one target of a [sender that is not steady](super::newcomers).
+//! Keeps the gaps and the usual delay of one [target](super::newcomers).
 
-use super::late::Missed;
+use super::late::{Missed, WATCHED_FOR};
 use super::rhythm::interval_of;
 use super::targets::Target;
-use super::times::{MIN_PAUSE, QUEUE_SPREAD};
+use super::times::{MIN_PAUSE, QUEUE_SPREAD, SCRAPE_TIMEOUT};
 use farview_model::TimeRange;
 
-/// Time for which a gap is watched after the scrapes have resumed, in ms.
-const GAP_WATCHED_FOR: i64 = 3_600_000;
 /// Time after a late backlog in which a shorter delay counts as its rest, in ms.
 const REST_WITHIN: i64 = 120_000;
+/// The delay beyond the usual one from which a scrape belongs to that rest, in ms. Prometheus sends a batch after 5 seconds.
+const REST_FROM: i64 = 7_000;
+/// Maximum number of gaps after the first scrape.
+const MAX_GAPS: usize = 64;
 
 /// A scrape that has arrived in a gap. Times are in ms.
 #[derive(Clone, Copy)]
 pub(super) struct Arrival {
     pub(super) time: i64,
-    before_gap: i64,
+    /// The scrape before that gap, if one is known.
+    pub(super) before_gap: Option<i64>,
 }
 
 /// Scrapes that rules have not seen. Times are in ms.
 #[derive(Clone, Copy)]
 struct LateScrapes {
-    /// The scrape before them.
+    /// The time before them.
     after: i64,
     /// The longest time that one of them has taken to arrive.
     delay: i64,
@@ -30,56 +33,89 @@ struct LateScrapes {
 /// The scrapes that a target has delivered. Times are in ms.
 #[derive(Clone)]
 pub(super) struct Progress {
-    first_scrape: i64,
-    /// The times without a scrape, in order. The last one is open until the sender is steady.
+    /// The watched times without a scrape, in order. The first gap has no beginning. The last one has no end while the target is followed.
     gaps: Vec<TimeRange>,
+    /// Whether it had scrapes when this member got its slots.
+    pub(super) is_loaded: bool,
+    /// Whether this member has seen exactly one of its deliveries.
+    is_first_delivery: bool,
     /// The lowest age that the oldest scrape of a delivery has had, if this member has seen a delivery.
     usual_delay: Option<i64>,
-    /// The lowest age that its newest scrape has had.
-    lowest_age: i64,
+    /// The ages that the newest and the oldest scrape of its last delivery have had.
+    last_ages: TimeRange,
+    /// The further delay from which a scrape is late.
+    tolerance: i64,
     /// Late scrapes that are not reported yet, because the target may always be so late.
     unreported: Option<LateScrapes>,
-    /// The time at which scrapes were last reported that were a minute later than usual.
+    /// The time at which scrapes were last reported that were later than the tolerance allows.
     reported: Option<i64>,
     /// The scrape after which the last result of [`Self::take_missed`] begins.
     missed_after: Option<i64>,
-    /// The time of the last round in which it was in memory.
-    seen: i64,
 }
 
 impl Progress {
-    /// Begins with the scrapes up to a time, which this member has not seen arriving.
-    pub(super) fn loaded(target: &Target<'_>, until: i64, now: i64) -> Self {
-        let mut progress = Self {
-            first_scrape: target.first(),
-            gaps: vec![TimeRange::new(target.first() + 1, i64::MAX)],
+    /// Begins without scrapes.
+    pub(super) fn new() -> Self {
+        Self {
+            gaps: vec![TimeRange::ALL],
+            is_loaded: false,
+            is_first_delivery: false,
             usual_delay: None,
-            lowest_age: i64::MAX,
+            last_ages: TimeRange::EMPTY,
+            tolerance: QUEUE_SPREAD,
             unreported: None,
             reported: None,
             missed_after: None,
-            seen: now,
-        };
+        }
+    }
+
+    /// Begins with the scrapes up to a time, which this member has not seen arriving.
+    pub(super) fn loaded(target: &Target<'_>, until: i64) -> Self {
+        let mut progress = Self { is_loaded: true, tolerance: tolerance_of(target, false), ..Self::new() };
         progress.fill(target, until);
+        progress.begin_at(target.earliest());
         progress
     }
 
-    /// Begins with scrapes that have just arrived.
-    pub(super) fn of_first_delivery(target: &Target<'_>, now: i64) -> Self {
-        Self { usual_delay: Some((now - target.first()).max(0)), ..Self::loaded(target, target.last(), now) }
+    /// Begins with a target of a steady sender that this member has not seen arriving.
+    pub(super) fn loaded_steady(target: &Target<'_>) -> Self {
+        Self { gaps: vec![TimeRange::new(i64::MIN, target.earliest() - 1)], is_loaded: true, ..Self::new() }
+    }
+
+    /// Notes that the scrapes from a time on have been loaded.
+    pub(super) fn begin_at(&mut self, time: i64) {
+        self.gaps[0].maxt = self.gaps[0].maxt.min(time - 1);
+    }
+
+    /// Returns whether a gap may have got a scrape.
+    pub(super) fn may_change(&self, target: &Target<'_>) -> bool {
+        self.gaps.iter().any(|gap| gap.overlaps(TimeRange::new(target.first(), target.last())))
     }
 
     /// Reads the new scrapes. Returns those that were late at the time up to which rules have gone on.
-    pub(super) fn update(&mut self, target: &Target<'_>, unawaited_until: i64, now: i64) -> Vec<Arrival> {
-        let normal_delay =
-            if self.is_catching_up(now) { QUEUE_SPREAD } else { self.usual_delay.unwrap_or(0) + MIN_PAUSE };
-        let late_until = unawaited_until - normal_delay;
+    pub(super) fn update(
+        &mut self,
+        target: &Target<'_>,
+        is_steady: bool,
+        unawaited_until: i64,
+        now: i64,
+    ) -> Vec<Arrival> {
+        if self.reported.take_if(|time| now - *time >= REST_WITHIN).is_some() {
+            // Its delay may have risen for good.
+            self.usual_delay = self.usual_delay.max(Some(self.last_ages.maxt));
+        }
         let mut arrived = self.fill(target, target.last());
-        let delay = arrived.first().map(|oldest| (now - oldest.time).max(0));
-        self.usual_delay = delay.into_iter().chain(self.usual_delay).min();
-        self.lowest_age = self.lowest_age.min((now - target.last()).max(0));
-        self.seen = now;
-        arrived.retain(|scrape| scrape.time <= late_until);
+        let Some(oldest) = arrived.first() else { return arrived };
+        let delay = (now - oldest.time).max(0);
+        let usual_delay = self.usual_delay.unwrap_or(delay).min(delay);
+        self.is_first_delivery = self.usual_delay.replace(usual_delay).is_none();
+        self.last_ages = TimeRange::new((now - target.last()).max(0), delay);
+        self.tolerance = tolerance_of(target, is_steady);
+        let normal_delay = match self.reported {
+            Some(_) => QUEUE_SPREAD.min(usual_delay + REST_FROM),
+            None => self.tolerance,
+        };
+        arrived.retain(|scrape| scrape.time <= unawaited_until - normal_delay);
         arrived
     }
 
@@ -88,41 +124,44 @@ impl Progress {
         self.usual_delay.is_some_and(|delay| delay < MIN_PAUSE)
     }
 
-    fn is_catching_up(&self, now: i64) -> bool {
-        self.reported.is_some_and(|time| now - time < REST_WITHIN)
-    }
-
     /// Removes the scrapes up to a time from the gaps, and returns them.
     fn fill(&mut self, target: &Target<'_>, until: i64) -> Vec<Arrival> {
         let mut arrived = Vec::new();
         for gap in std::mem::take(&mut self.gaps) {
-            let read = TimeRange::new(gap.mint, gap.maxt.min(until));
+            let read = gap.intersect(TimeRange::new(target.first(), until));
             let mut from = gap.mint;
             for time in if read.is_empty() { Vec::new() } else { target.times(read) } {
                 self.gaps.push(TimeRange::new(from, time - 1));
-                arrived.push(Arrival { time, before_gap: gap.mint - 1 });
+                arrived.push(Arrival { time, before_gap: gap.mint.checked_sub(1) });
                 from = time + 1;
             }
             self.gaps.push(TimeRange::new(from, gap.maxt));
         }
-        self.gaps.retain(is_long);
+        let shortest = if arrived.is_empty() { self.tolerance } else { tolerance_of(target, false) };
+        let is_watched = |gap: &TimeRange| gap.maxt - shortest > gap.mint && gap.maxt > until - WATCHED_FOR;
+        self.gaps.retain(|gap| gap.mint == i64::MIN || is_watched(gap));
+        self.gaps.drain(1..self.gaps.len().saturating_sub(MAX_GAPS).max(1));
         arrived
     }
 
     /// Records a scrape that rules had not seen at a time.
     pub(super) fn note_late(&mut self, scrape: Arrival, time: i64) {
-        let new = LateScrapes { after: scrape.before_gap, delay: time - scrape.time };
+        let new = LateScrapes { after: scrape.before_gap.unwrap_or(scrape.time - 1), delay: time - scrape.time };
         let known = self.unreported.unwrap_or(new);
         self.unreported = Some(LateScrapes { after: known.after.min(new.after), delay: known.delay.max(new.delay) });
     }
 
-    /// Returns the scrape before the late ones, once the target has shown that it can be a minute earlier, or if they are the rest of a backlog.
+    /// Returns the time before the late scrapes, once the target has shown that it can be earlier, or if they are the rest of a backlog.
     pub(super) fn take_backlog(&mut self, now: i64) -> Option<i64> {
-        if self.unreported?.delay - MIN_PAUSE >= self.lowest_age {
+        let delay = self.unreported?.delay;
+        let tolerance = if self.reported.is_some() { MIN_PAUSE } else { self.tolerance };
+        // The target or this member may end before the next delivery shows the usual delay.
+        let age = self.last_ages.mint;
+        let has_caught_up = self.is_first_delivery && age < MIN_PAUSE && delay - age >= MIN_PAUSE;
+        if has_caught_up || delay - self.usual_delay? >= tolerance {
             self.reported = Some(now);
         }
-        let is_backlog = self.is_catching_up(now);
-        self.unreported.take_if(|_| is_backlog).map(|late| late.after)
+        self.unreported.take_if(|_| self.reported.is_some()).map(|late| late.after)
     }
 
     /// Returns its first missed scrape, once that would be late at a time. It returns each one only once.
@@ -134,33 +173,25 @@ impl Progress {
         }
         let until = Some(last + interval_of(target)? / 2 * 3).filter(|until| *until <= late_until)?;
         self.missed_after = Some(last);
-        Some(Missed {
-            around: (last, until),
-            job: target.job().to_owned(),
-            instance: target.instance().to_owned(),
-            arrived: 0,
-        })
+        Some(Missed::after(target, until))
     }
 
-    /// Stops watching the scrapes after a time, because rules wait for them.
-    pub(super) fn end_at(&mut self, time: i64) {
-        self.gaps.iter_mut().for_each(|gap| gap.maxt = gap.maxt.min(time));
-        self.gaps.retain(is_long);
+    /// Stops watching further scrapes if the target is on time. Its sender is steady, so a later silence is noticed.
+    pub(super) fn end(&mut self, target: &Target<'_>, now: i64) {
+        if self.unreported.is_none() && self.reported.is_none() && now - target.last() < QUEUE_SPREAD {
+            self.gaps.retain(|gap| gap.maxt < i64::MAX);
+        }
     }
 
-    /// Forgets old gaps. Returns whether some are left, and the target has been in memory within the time `kept_for`.
-    pub(super) fn expire(&mut self, kept_for: i64, now: i64) -> bool {
-        self.gaps.retain(|gap| gap.maxt > now - GAP_WATCHED_FOR);
-        !self.gaps.is_empty() && now - self.seen < kept_for
-    }
-
-    /// Returns whether it has a scrape within a margin around a time.
-    pub(super) fn has_scrape_near(&self, time: i64, margin: i64) -> bool {
-        let around = TimeRange::new(time - margin, time + margin);
-        self.first_scrape <= around.maxt && self.gaps.iter().all(|gap| gap.intersect(around) != around)
+    /// Returns whether it is known to lack the scrapes of some times.
+    pub(super) fn lacks(&self, times: TimeRange) -> bool {
+        self.gaps.iter().any(|gap| gap.intersect(times) == times)
     }
 }
 
-fn is_long(gap: &TimeRange) -> bool {
-    gap.maxt - MIN_PAUSE > gap.mint
+/// Returns the delay beyond the usual one from which a scrape of a target is late, in ms. A scrape can take as long as its interval.
+fn tolerance_of(target: &Target<'_>, is_steady: bool) -> i64 {
+    let tolerance = (interval_of(target).unwrap_or(MIN_PAUSE) + SCRAPE_TIMEOUT).max(QUEUE_SPREAD);
+    // Among the many new targets of steady senders, there is always one with a slow scrape.
+    if is_steady { tolerance } else { tolerance.min(MIN_PAUSE) }
 }

@@ -2,7 +2,7 @@
 
 use super::rhythm::{MAX_JOBS, Rhythm, STEADY_AFTER, interval_of};
 use super::targets::Target;
-use super::times::{BACKLOG_WITHIN, MAX_INTERVAL, MAX_SKEW, MIN_PAUSE, QUEUE_SPREAD};
+use super::times::{BACKLOG_WITHIN, MAX_INTERVAL, MAX_SKEW, MIN_PAUSE, QUEUE_SPREAD, SCRAPE_TIMEOUT};
 use super::twins::end_of_only_replica;
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::SenderInfo;
@@ -11,8 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Time after which metrics that have stopped as a whole count as dropped by relabelling, in ms.
 const RELABELLED_AFTER: i64 = 15 * 60_000;
-/// The default scrape timeout, in ms. A sample has the time at which its scrape began.
-const SCRAPE_TIMEOUT: i64 = 10_000;
 /// Maximum number of targets whose series tell a stuck queue from relabelling, both of those that are behind and of the others.
 const MAX_COMPARED: usize = 8;
 /// Number of series that must have stopped beside the first one of their metric to show relabelling. A queue rarely has all of them.

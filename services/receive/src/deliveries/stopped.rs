@@ -69,12 +69,8 @@ impl<'t, 'a> Stopped<'t, 'a> {
     pub(super) fn first_missed_scrapes(&self) -> Vec<Missed> {
         let mut times = BTreeSet::new();
         let watched = self.stopped.iter().filter(|(target, _)| times.insert(target.last() / WATCHED_EVERY));
-        let missed = |(target, interval): &(&Target<'_>, i64)| Missed {
-            around: (target.last(), target.last() + interval + QUEUE_SPREAD),
-            job: target.job().to_owned(),
-            instance: target.instance().to_owned(),
-            arrived: 0,
-        };
+        let missed =
+            |(target, interval): &(&Target<'_>, i64)| Missed::after(target, target.last() + interval + QUEUE_SPREAD);
         watched.take(MAX_WATCHED).map(missed).collect()
     }
 }

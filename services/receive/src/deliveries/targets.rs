@@ -47,6 +47,7 @@ pub(super) struct Target<'a> {
     slowest: SeriesRef<'a>,
     id: SeriesId,
     key: u64,
+    earliest: i64,
     last: i64,
 }
 
@@ -96,6 +97,11 @@ impl<'a> Target<'a> {
     /// Returns the time of its first scrape in memory, in ms.
     pub(super) fn first(&self) -> i64 {
         self.series.range().mint
+    }
+
+    /// Returns the time of the first sample in any of its series, in ms. Their slots may have left the memory up to different times.
+    pub(super) fn earliest(&self) -> i64 {
+        self.earliest
     }
 
     /// Returns the time of its last scrape, in ms.
@@ -185,17 +191,18 @@ impl<'a> ScrapeSeries<'a> {
         let probes = self.of_probes.iter().flat_map(Selection::iter);
         let probing_jobs: BTreeSet<_> = probes.map(|series| series.get("job")).collect();
         let last = |series: &SeriesRef<'_>| series.range().maxt;
-        let mut by_labels: BTreeMap<u64, [SeriesRef<'_>; 3]> = BTreeMap::new();
+        let mut by_labels: BTreeMap<u64, [SeriesRef<'_>; 4]> = BTreeMap::new();
         // A target's first series is `up`, if this member has it.
         for series in self.of_scrapes.iter().flat_map(Selection::iter) {
             let mut hasher = DefaultHasher::new();
             series.pairs().filter(|(name, _)| *name != METRIC_NAME).for_each(|pair| pair.hash(&mut hasher));
-            let [_, oldest, newest] = by_labels.entry(hasher.finish()).or_insert([series; 3]);
+            let [_, longest, oldest, newest] = by_labels.entry(hasher.finish()).or_insert([series; 4]);
+            *longest = std::cmp::min_by_key(*longest, series, |series| series.range().mint);
             *oldest = std::cmp::min_by_key(*oldest, series, last);
             *newest = std::cmp::max_by_key(series, *newest, last);
         }
         let of_stream = self.stream.external().hash64();
-        by_labels.into_iter().map(move |(hash, [first, oldest, newest])| Target {
+        by_labels.into_iter().map(move |(hash, [first, longest, oldest, newest])| Target {
             stream: self.stream,
             series: newest,
             behind: Some(oldest).filter(|oldest| !oldest.has_ended() && last(&newest) - last(oldest) > QUEUE_SPREAD),
@@ -205,6 +212,7 @@ impl<'a> ScrapeSeries<'a> {
             slowest: oldest,
             id: first.id(),
             key: hash ^ of_stream,
+            earliest: longest.range().mint,
             last: last_until(self.stream, newest, now),
         })
     }

@@ -1,12 +1,16 @@
-//! Tests the backlogs of senders in their first 15 minutes.
+//! Tests the backlogs of new senders and targets.
 
 use super::*;
 use std::ops::RangeInclusive;
 
-/// Returns a member that has run before the sender begins.
+/// Returns a member that runs before the sender delivers. The scrapes before the minute 2 are history.
 fn running(head: &Head) -> Deliveries {
+    started_at(head, 2)
+}
+
+fn started_at(head: &Head, minute: i64) -> Deliveries {
     let deliveries = deliveries();
-    announced(&deliveries, head, 0);
+    announced(&deliveries, head, minute * MINUTE);
     deliveries
 }
 
@@ -41,10 +45,10 @@ fn the_backlog_of_a_new_sender_is_late_but_a_pause_or_its_usual_delay_is_none() 
 }
 
 #[test]
-fn the_first_delivery_of_a_sender_is_its_history_also_during_a_start() {
+fn scrapes_from_before_the_first_start_are_history() {
     for is_starting in [false, true] {
         let head = Head::new(0);
-        let deliveries = if is_starting { deliveries() } else { running(&head) };
+        let deliveries = if is_starting { deliveries() } else { started_at(&head, 10) };
         for part in [0..=2, 3..=6, 7..=10] {
             let times = TimeRange::new(part.start() * MINUTE, part.end() * MINUTE);
             deliveries.note_early(&[Sampled { times, ..add(&head, "up", minutes(part), 1.0) }]);
@@ -100,11 +104,11 @@ fn the_backlog_of_one_agent_is_late_unless_its_replica_has_reached_the_target() 
             let head = Head::new(0);
             let deliveries = running(&head);
             for minute in 1..=end {
-                add_target(&head, cut_off, quarters(0..=minute.min(2)), 1.0);
-                add_target(&head, other, quarters(0..=minute), up_of_other);
+                add_target(&head, cut_off, minutes(0..=minute.min(2)), 1.0);
+                add_target(&head, other, minutes(0..=minute), up_of_other);
                 announced(&deliveries, &head, minute * MINUTE);
             }
-            add_target(&head, cut_off, quarters(0..=end), 1.0);
+            add_target(&head, cut_off, minutes(0..=end), 1.0);
             announced(&deliveries, &head, end * MINUTE);
             assert_eq!(late_minutes(&deliveries), Vec::from_iter(is_late.then_some([2, end])), "{cut_off:?} {end}");
         }
@@ -168,12 +172,11 @@ fn a_slow_import_causes_no_warning() {
             add(&head, "ended", quarters(0..=delivered.min(1)), 1.0);
             assert_eq!(announced(&deliveries, &head, minute * MINUTE).unwrap().backlog_after, None, "{minute}");
         }
-        assert_eq!(late_minutes(&deliveries).len(), 1);
     }
 }
 
 #[test]
-fn a_sender_is_remembered_after_its_series_have_left_the_memory() {
+fn the_backlog_of_a_new_sender_is_late_after_its_series_have_left_the_memory() {
     let head = Head::new(0);
     let deliveries = running(&head);
     add(&head, "up", minutes(0..=2), 1.0);
@@ -182,7 +185,7 @@ fn a_sender_is_remembered_after_its_series_have_left_the_memory() {
     announced(&deliveries, &head, 200 * MINUTE);
     add(&head, "up", minutes(100..=210), 1.0);
     announced(&deliveries, &head, 210 * MINUTE);
-    assert_eq!(late_minutes(&deliveries), [[2, 210]]);
+    assert_eq!(late_minutes(&deliveries), [[99, 210]]);
 }
 
 #[tokio::test]
@@ -191,10 +194,10 @@ async fn a_backlog_that_a_member_has_accepted_just_before_its_end_is_late() {
         let head = Head::new(0);
         let deliveries = running(&head);
         for minute in 0..8 {
-            add(&head, "up", quarters(0..=minute.min(2)), 1.0);
+            add(&head, "up", minutes(0..=minute.min(2)), 1.0);
             announced(&deliveries, &head, minute * MINUTE);
         }
-        add(&head, "up", quarters(resumed..=8), 1.0);
+        add(&head, "up", minutes(resumed..=8), 1.0);
         let deliveries = restart(deliveries, 8 * MINUTE).await;
         announced(&deliveries, &head, 8 * MINUTE);
         assert_eq!(late_minutes(&deliveries), expected, "{resumed}");
@@ -203,7 +206,7 @@ async fn a_backlog_that_a_member_has_accepted_just_before_its_end_is_late() {
 
 #[test]
 fn a_backlog_lasts_until_the_sender_is_on_time_but_a_higher_delay_ends_it_too() {
-    for (final_delay, end) in [(0, 10), (2, 11)] {
+    for (final_delay, end) in [(0, 11), (2, 11)] {
         let head = Head::new(0);
         let deliveries = running(&head);
         // From minute 2 to 5, it is cut off. Then it delivers three scrapes in the time of two.
@@ -224,8 +227,8 @@ fn the_backlog_of_one_queue_is_late() {
     let head = Head::new(0);
     let deliveries = running(&head);
     for minute in 0..=8 {
-        add(&head, "up", quarters(0..=minute), 1.0);
-        add(&head, "scrape_series_added", quarters(0..=if minute < 8 { minute.min(2) } else { 8 }), 1.0);
+        add(&head, "up", minutes(0..=minute), 1.0);
+        add(&head, "scrape_series_added", minutes(0..=if minute < 8 { minute.min(2) } else { 8 }), 1.0);
         announced(&deliveries, &head, minute * MINUTE);
     }
     assert_eq!(late_minutes(&deliveries), [[2, 8]]);
@@ -243,14 +246,109 @@ fn a_sender_that_is_always_late_has_no_backlog_after_a_restart() {
 }
 
 #[test]
-fn a_job_that_pushes_its_scrapes_at_the_end_of_each_run_has_no_backlog() {
+fn a_job_that_pushes_its_scrapes_at_the_end_of_each_run_is_reported_once_and_causes_no_warning() {
     let head = Head::new(0);
-    let deliveries = running(&head);
+    let deliveries = started_at(&head, 0);
     for minute in 1..40 {
         if minute % 10 == 3 {
             add(&head, "up", quarters(minute - 3..=minute), 1.0);
         }
         assert_eq!(announced(&deliveries, &head, minute * MINUTE).and_then(|info| info.backlog_after), None);
     }
-    assert!(late_minutes(&deliveries).is_empty());
+    assert_eq!(late_minutes(&deliveries), [[0, 3]]);
+}
+
+#[test]
+fn a_cut_of_under_a_minute_is_late_but_a_slow_scrape_is_not() {
+    for (late_by, is_late) in [(15, false), (45, true)] {
+        let head = Head::new(0);
+        let deliveries = started_at(&head, 0);
+        for second in (0..600).step_by(15).filter(|second| !(300..300 + late_by).contains(second)) {
+            add(&head, "up", (0..=second * 1_000).step_by(15_000), 1.0);
+            announced(&deliveries, &head, second * 1_000);
+        }
+        assert_eq!(late_minutes(&deliveries), Vec::from_iter(is_late.then_some([4, 5])), "{late_by}");
+    }
+}
+
+#[tokio::test]
+async fn an_agent_that_is_cut_off_from_its_start_has_a_late_backlog() {
+    for (has_steady_sender, is_restarted) in [(false, false), (false, true), (true, false), (true, true)] {
+        let head = Head::new(0);
+        let mut deliveries = started_at(&head, 0);
+        for minute in 0..=40 {
+            if has_steady_sender {
+                add_target(&head, ["", "node", "old"], minutes(0..=minute), 1.0);
+            }
+            if minute == 35 && is_restarted {
+                deliveries = restart(deliveries, minute * MINUTE).await;
+            }
+            if minute == 40 {
+                add_target(&head, ["", "node", "new"], quarters(30..=40), 1.0);
+            }
+            announced(&deliveries, &head, minute * MINUTE);
+        }
+        assert_eq!(late_minutes(&deliveries), [[29, 40]], "{has_steady_sender} {is_restarted}");
+    }
+}
+
+#[test]
+fn a_slow_first_backlog_is_reported_until_its_end() {
+    let head = Head::new(0);
+    let deliveries = started_at(&head, 0);
+    // From the minute 4 on, it delivers three scrapes in the time of two.
+    for step in 16..80 {
+        add(&head, "up", (0..=step.min((step - 16) * 3 / 2)).map(|number| number * 15_000), 1.0);
+        announced(&deliveries, &head, step * 15_000);
+    }
+    assert_eq!(late_minutes(&deliveries), [[0, 11]]);
+}
+
+#[test]
+fn a_cut_is_late_also_if_it_is_shorter_than_the_history_before_it() {
+    let head = Head::new(0);
+    let deliveries = started_at(&head, 10);
+    for (delivered, time) in [(10, 10), (13, 13), (14, 14)] {
+        add(&head, "up", quarters(0..=delivered), 1.0);
+        announced(&deliveries, &head, time * MINUTE);
+    }
+    assert_eq!(late_minutes(&deliveries), [[10, 14]]);
+}
+
+#[test]
+fn a_backlog_is_late_also_hours_after_the_scrapes_have_resumed() {
+    let head = Head::new(0);
+    let deliveries = started_at(&head, 0);
+    for minute in (0..=2).chain(8..=150) {
+        add(&head, "up", minutes(minute..=minute), 1.0);
+        announced(&deliveries, &head, minute * MINUTE);
+    }
+    add(&head, "up", minutes(3..=7), 1.0);
+    announced(&deliveries, &head, 150 * MINUTE);
+    assert_eq!(late_minutes(&deliveries), [[2, 150]]);
+}
+
+#[test]
+fn the_new_targets_in_a_backlog_for_which_rules_have_waited_are_not_late() {
+    for (returns, has_left_memory) in [(40, false), (400, true)] {
+        let mut head = Head::new(0);
+        let deliveries = started_at(&head, 0);
+        for minute in 0..returns {
+            if minute <= 20 {
+                add_target(&head, ["", "node", "old"], minutes(0..=minute), 1.0);
+            }
+            if minute == 200 && has_left_memory {
+                head = Head::new(0);
+            }
+            announced(&deliveries, &head, minute * MINUTE);
+        }
+        // The queue of the new target is a round behind.
+        for (round, (instance, scrapes)) in
+            [("old", 20..=25), ("old", 25..=returns), ("new", 30..=returns)].into_iter().enumerate()
+        {
+            add_target(&head, ["", "node", instance], minutes(scrapes), 1.0);
+            announced(&deliveries, &head, returns * MINUTE + round as i64 * 1_000);
+        }
+        assert!(late_minutes(&deliveries).is_empty(), "{returns}");
+    }
 }
