@@ -389,7 +389,14 @@ async fn samples_stay_complete_while_compactors_are_killed_without_atomic_writes
 /// Kills or suspends one of two compactors at random moments, while blocks are uploaded and a store is asked for the number of all samples.
 async fn kill_compactors(data: Data, folder: &Path, seed: u64) {
     let rounds: i32 = std::env::var("FARVIEW_COMPACT_ROUNDS").ok().and_then(|text| text.parse().ok()).unwrap_or(4);
-    let flags = ["--wait", "--wait-interval=1s", "--consistency-delay=0s", "--farview.claim-timeout=3s"];
+    // A compactor can be interrupted before it has marked the inputs of its result. The next cleanup marks them.
+    let flags = [
+        "--wait",
+        "--wait-interval=1s",
+        "--compact.cleanup-interval=2s",
+        "--consistency-delay=0s",
+        "--farview.claim-timeout=3s",
+    ];
     let mut compactors: Vec<Farview> =
         ["compact-0", "compact-1"].map(|name| data.start(folder, name, "compact", &flags)).into_iter().collect();
     for compactor in &mut compactors {
