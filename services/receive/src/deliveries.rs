@@ -278,8 +278,9 @@ impl Deliveries {
 
     /// Records since when rules wait for each sender.
     fn note_waits(&self, senders: &BTreeMap<Key, SenderInfo>, now: i64) {
+        let mut waits = self.waits.lock();
         let outages = &self.outages.lock().0;
-        self.waits.lock().update(senders, |key| outages.get(key).map(Outage::began), now);
+        waits.update(senders, |key| outages.get(key).map(Outage::began), now);
     }
 
     /// Returns the late backlogs of new senders and targets, each with the time before it. The other series of a new sender are followed as in
@@ -293,6 +294,7 @@ impl Deliveries {
         now: i64,
     ) -> Vec<(Key, i64)> {
         let mut newcomers = self.newcomers.lock();
+        let waits = self.waits.lock();
         newcomers.begin_round(slots, self.late.first_start(now));
         let mut found = Vec::new();
         for (key @ (labels, _), info) in senders {
@@ -300,7 +302,8 @@ impl Deliveries {
             let sender = newcomers::Sender {
                 targets: &targets[key],
                 is_steady: info.is_steady,
-                awaited_since: self.waits.lock().since(key).into_iter().chain(refused_since).min(),
+                new_until: waits.new_until(key),
+                awaited_since: waits.since(key).into_iter().chain(refused_since).min(),
                 early: early.get(labels).copied(),
             };
             let findings = newcomers.update(sender, now);

@@ -36,6 +36,8 @@ pub(super) struct Sender<'t, 'a> {
     /// Its targets in the slots of this member.
     pub(super) targets: &'t [Target<'a>],
     pub(super) is_steady: bool,
+    /// The last round in which it was not steady.
+    pub(super) new_until: Option<i64>,
     /// The time since which rules wait for it.
     pub(super) awaited_since: Option<i64>,
     /// Its oldest sample that has arrived while this member started.
@@ -47,7 +49,7 @@ pub(super) struct Sender<'t, 'a> {
 pub(super) struct Findings {
     /// The time before a late backlog that has arrived, in ms.
     pub(super) backlog_after: Option<i64>,
-    /// Whether that backlog is of a target that has been on time.
+    /// Whether that backlog is of a new sender, and of a target that has been on time. Rules do not wait for one agent of a steady sender.
     pub(super) is_outage: bool,
     /// The scrapes that have become overdue.
     pub(super) missed: Vec<Missed>,
@@ -144,7 +146,8 @@ impl Newcomers {
             }
             if let Some(after) = progress.take_backlog(now) {
                 findings.backlog_after = Some(after.min(findings.backlog_after.unwrap_or(i64::MAX)));
-                findings.is_outage |= progress.has_been_on_time();
+                let was_new = !sender.is_steady || sender.new_until >= Some(after);
+                findings.is_outage |= was_new && progress.has_been_on_time();
             }
             updated.push((own.key(), (progress, self.round)));
         }

@@ -31,6 +31,11 @@ impl Waits {
         self.0.get(key)?.since
     }
 
+    /// Returns the last time at which a sender was not steady, in ms.
+    pub(super) fn new_until(&self, key: &Key) -> Option<i64> {
+        self.0.get(key)?.new_until
+    }
+
     /// Takes the announcements of a round. `outage_of` returns the last scrape before the current outage of a sender. Times are in ms.
     pub(super) fn update(
         &mut self,

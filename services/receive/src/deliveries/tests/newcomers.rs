@@ -352,3 +352,17 @@ fn the_new_targets_in_a_backlog_for_which_rules_have_waited_are_not_late() {
         assert!(late_minutes(&deliveries).is_empty(), "{returns}");
     }
 }
+
+#[test]
+fn rules_do_not_wait_for_the_rest_of_one_new_agent_of_a_steady_sender() {
+    let head = Head::new(0);
+    let deliveries = started_at(&head, 0);
+    add(&head, "ended", minutes(0..=32), 1.0);
+    for step in 0..4 * 60 {
+        add_target(&head, ["a", "node", "old"], std::iter::once(step * 15_000), 1.0);
+        // From the minute 34 on, it delivers two scrapes in the time of one.
+        add_target(&head, ["a", "node", "new"], (120..=step.min(2 * step - 152)).map(|one| one * 15_000), 1.0);
+        assert_eq!(announced(&deliveries, &head, step * 15_000).unwrap().backlog_after, None, "{step}");
+    }
+    assert_eq!(late_minutes(&deliveries), [[29, 37]]);
+}
