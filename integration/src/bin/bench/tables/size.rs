@@ -150,6 +150,8 @@ impl Trial<'_> {
         stream::iter(requests).map(post).buffer_unordered(30).try_collect::<()>().await?;
         crate::usage::idle(&Vec::from_iter(members.iter().filter_map(|one| one.pid()))).await?;
         let (query, guard) = self.query("the receivers", &members).await?;
+        // A request that was held up counts as a backlog until the sender has paused for some seconds.
+        query.until("count(up)", &[], "the end of the backlog", |answer| answer.warnings().is_empty()).await?;
         self.crowd(&query, range, "5m").await?;
         let flush = http().post(format!("{}/-/flush", members[0].url())).timeout(Duration::from_mins(10));
         flush.send().await?.error_for_status()?;
