@@ -16,9 +16,6 @@ unsafe extern "C" {
 
 /// Keeps the resident memory of the process close to the memory that it uses.
 pub fn limit_resident_memory() {
-    // The allocator would get huge pages, of which a service uses only small parts. That would double its memory.
-    #[cfg(target_os = "linux")]
-    let _ = nix::sys::prctl::set_thp_disable(true);
     // The allocator returns memory only while it frees other memory, so that an idle process would stay at its peak.
     let purge = || {
         loop {

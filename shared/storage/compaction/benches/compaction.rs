@@ -159,9 +159,6 @@ fn run(job: &str, folder: &Path, id: BlockId, inputs: &[Arc<BlockMeta>]) {
 }
 
 fn main() {
-    // Like the `farview` binary.
-    #[cfg(target_os = "linux")]
-    let _ = nix::sys::prctl::set_thp_disable(true);
     let args: Vec<String> = std::env::args().collect();
     if let [_, job, folder, id, inputs @ ..] = &args[..] {
         let folder = Path::new(folder);
