@@ -316,3 +316,28 @@ async fn an_alert_of_a_silent_agent_survives_a_restart_without_disk_and_bucket()
     ruler.ready().await.unwrap();
     arrival(&inbox, "Up", now(), Received::is_firing).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_incident_of_an_agent_that_is_cut_off_from_its_start_is_sent_after_a_restart() {
+    const RULES: &str = "groups: [{name: a, rules: [{alert: Failed, expr: 'failed > 0'}]}]";
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let mut flags = rule_arguments(dir.path(), RULES, &inbox);
+    flags.push("--no-farview.compaction".to_owned());
+    let (mut all, url) = crate::receive::start_all(dir.path(), &Vec::from_iter(flags.iter().map(String::as_str))).await;
+    let object = dir.path().join("bucket/farview/journal/receive/late-backlogs.json");
+    let has_started = async || std::fs::read_to_string(&object).is_ok_and(|text| text.contains("first_start"));
+    farview_testkit::until("the first start is stored", has_started).await;
+    let began = now() + 5_000;
+    farview_testkit::until("the agent has a backlog", async || now() > began + 30_000).await;
+    let times = scrapes(began, now());
+    let failed = times.iter().map(|time| (*time, f64::from(*time == times[1])));
+    push(&url, &[series("", "up", "new", times.iter().map(|time| (*time, 1.0))), series("", "failed", "new", failed)])
+        .await;
+    all.until("up", &[], "the backlog", |answer| !answer.vector().is_empty()).await.unwrap();
+    all.signal("TERM").await.unwrap();
+    all.ended().await.unwrap();
+    all.restart().unwrap();
+    let alert = arrival(&inbox, "Failed", 0, Received::is_firing).await;
+    assert!((times[1]..times[2]).contains(&alert.starts_at), "{alert:?}");
+}

@@ -2,13 +2,14 @@
 //!
 //! Nobody waits for a sender that is not steady, because it may be a job that has ended. Nor can anybody wait for an agent that has never
 //! delivered. If these were only cut off, rules have gone on without their samples. So each member keeps the gaps of each target, and looks
-//! for scrapes that arrive in them. The time before the first scrape is a gap. So is the time after the last one, until the sender is steady.
+//! for scrapes that arrive in them. The time before the first scrape is a gap. So is the time after the last one, until the sender is steady, and
+//! after a stale marker.
 //!
 //! For example, an agent starts at 12:00, and loses its network from 12:05 to 12:10. The scrape of 12:05 then arrives five minutes later than
 //! those before it. The times from 12:05 to 12:10 are a [late backlog](super::late). It is the same if the agent starts only at 12:05.
 //!
-//! A target may always be late, because of its clock or because it collects scrapes. So late scrapes count only if the target has been more
-//! punctual, or when it catches up. Scrapes from before the first start of the receivers are history, because no rule has lacked them.
+//! A target may always be late, because of its clock or because it collects scrapes. So after its first delivery, late scrapes count only if
+//! it has been more punctual, or when it catches up. Scrapes from before the first start of the receivers are history, because no rule has lacked them.
 //!
 //! The gaps are in memory only. A member that loads a target reads them from its series, and a target that has left the memory is new again.
 //! The first missed scrape is also stored in the bucket, because a member may stop before it has seen the backlog that it has accepted.
@@ -29,6 +30,9 @@ use std::collections::HashMap;
 
 /// Maximum number of missed scrapes of a sender that are stored in one round.
 const MAX_STORED: usize = 16;
+
+/// The [key](Target::key) of a target, and the place of one of its [series](Target::in_each_series).
+type SeriesKey = (u64, usize);
 
 /// A sender in one round. Times are in ms.
 #[derive(Clone, Copy)]
@@ -65,8 +69,8 @@ pub(super) struct Newcomers {
     history_until: i64,
     /// The number of this round.
     round: u64,
-    /// By [`Target::key`], each with the last round in which it was in memory.
-    targets: HashMap<u64, (Progress, u64)>,
+    /// Each with the last round in which it was in memory.
+    series: HashMap<SeriesKey, (Progress, u64)>,
 }
 
 impl Newcomers {
@@ -74,7 +78,7 @@ impl Newcomers {
     pub(super) fn begin_round(&mut self, slots: Slots, history_until: i64) {
         self.has_loaded = !std::mem::replace(&mut self.slots, slots).contains_all(slots);
         self.history_until = history_until;
-        self.targets.retain(|_, (_, round)| *round == self.round);
+        self.series.retain(|_, (_, round)| *round == self.round);
         self.round += 1;
     }
 
@@ -86,17 +90,14 @@ impl Newcomers {
             sender.awaited_since = sender.awaited_since.into_iter().chain(sender.is_steady.then_some(early)).min();
         }
         let mut findings = Findings::default();
-        // Only one queue of an agent may be stuck.
-        let slowest = Vec::from_iter(sender.targets.iter().map(Target::in_slowest_queue));
-        for targets in [sender.targets, &slowest] {
-            let sender = Sender { targets, ..sender };
-            self.add_targets(sender);
-            self.read_scrapes(sender, &mut findings, now);
-            for target in targets {
-                let Some((progress, _)) = self.targets.get_mut(&target.key()) else { continue };
+        self.add_series(sender);
+        self.read_scrapes(sender, &mut findings, now);
+        for target in sender.targets {
+            for (key, series) in series_of(target) {
+                let Some((progress, _)) = self.series.get_mut(&key) else { continue };
                 if sender.is_steady {
-                    progress.end(target, now);
-                } else if findings.missed.len() < MAX_STORED {
+                    progress.follow_steady(&series, now);
+                } else if findings.missed.len() < MAX_STORED && series.series.id() == target.series.id() {
                     findings.missed.extend(progress.take_missed(target, sender.awaited_since.unwrap_or(now)));
                 }
             }
@@ -104,21 +105,16 @@ impl Newcomers {
         findings
     }
 
-    /// Begins to follow the targets that are new to this member.
-    fn add_targets(&mut self, sender: Sender<'_, '_>) {
-        for target in sender.targets {
-            let known_until = target.last().min(sender.early.map_or(i64::MAX, |early| early - 1));
-            let is_loaded = self.has_loaded && target.first() <= known_until;
-            let begin = || match (is_loaded, sender.is_steady) {
-                (true, true) => Progress::loaded_steady(target),
-                (true, false) => Progress::loaded(target, known_until),
+    /// Begins to follow the series that are new to this member.
+    fn add_series(&mut self, sender: Sender<'_, '_>) {
+        for (key, series) in sender.targets.iter().flat_map(series_of) {
+            let known_until = series.last().min(sender.early.map_or(i64::MAX, |early| early - 1));
+            let begin = || match (self.has_loaded && series.first() <= known_until, sender.is_steady) {
+                (true, true) => Progress::loaded_steady(&series),
+                (true, false) => Progress::loaded(&series, known_until),
                 (false, _) => Progress::new(),
             };
-            let (progress, round) = self.targets.entry(target.key()).or_insert_with(|| (begin(), 0));
-            *round = self.round;
-            if is_loaded {
-                progress.begin_at(target.earliest());
-            }
+            self.series.entry(key).or_insert_with(|| (begin(), 0)).1 = self.round;
         }
     }
 
@@ -127,10 +123,10 @@ impl Newcomers {
         let counterparts = LazyCell::new(|| Counterparts::of(sender.targets));
         let replicas = LazyCell::new(|| counterparts.by_target());
         let mut updated = Vec::new();
-        for own in sender.targets {
-            let Some(progress) = self.progress(own).filter(|progress| progress.may_change(own)) else { continue };
+        for (key, own) in sender.targets.iter().flat_map(series_of) {
+            let Some(progress) = self.progress(key).filter(|progress| progress.may_change(&own)) else { continue };
             let mut progress = progress.clone();
-            let mut late = progress.update(own, sender.is_steady, unawaited_until, now);
+            let mut late = progress.update(&own, unawaited_until, now);
             // A member that has just started may not have read the time of the first start yet.
             late.retain(|scrape| {
                 scrape.time >= self.history_until || progress.is_loaded && scrape.before_gap.is_some()
@@ -139,8 +135,8 @@ impl Newcomers {
                 let others = &replicas[&own.key()];
                 let all = counterparts.streams().map(Stream::external);
                 let running = Vec::from_iter(all.filter(|other| *other != own.stream.external()));
-                let first = self.first_unanswered(own, others, &late);
-                if let Some(first) = first.filter(|_| counterparts.is_comparable(own, others, &running, self.slots)) {
+                let first = self.first_unanswered(&own, others, &late);
+                if let Some(first) = first.filter(|_| counterparts.is_comparable(&own, others, &running, self.slots)) {
                     progress.note_late(first, unawaited_until);
                 }
             }
@@ -149,14 +145,14 @@ impl Newcomers {
                 let was_new = !sender.is_steady || sender.new_until >= Some(after);
                 findings.is_outage |= was_new && progress.has_been_on_time();
             }
-            updated.push((own.key(), (progress, self.round)));
+            updated.push((key, (progress, self.round)));
         }
         // Two replicas that deliver in the same round must not answer for each other, so the new progress counts only from here on.
-        self.targets.extend(updated);
+        self.series.extend(updated);
     }
 
-    fn progress(&self, target: &Target<'_>) -> Option<&Progress> {
-        self.targets.get(&target.key()).map(|(progress, _)| progress)
+    fn progress(&self, key: SeriesKey) -> Option<&Progress> {
+        self.series.get(&key).map(|(progress, _)| progress)
     }
 
     /// Returns the first of the late scrapes of a target that its other replicas had not delivered.
@@ -164,10 +160,17 @@ impl Newcomers {
         let margin = interval_of(own).unwrap_or(0) + QUEUE_SPREAD;
         let has_answered = |other: &Target<'_>, time: i64| {
             let around = TimeRange::new(time - margin, time + margin);
-            self.progress(other).is_some_and(|progress| !progress.lacks(around))
-                && !other.times(around).is_empty()
-                && (other.was_up(time) != Some(false) || own.was_up(time) == Some(false))
+            let had_scrape = |(key, series): (SeriesKey, Target<'_>)| {
+                self.progress(key).is_some_and(|progress| !progress.lacks(around)) && !series.times(around).is_empty()
+            };
+            series_of(other).any(had_scrape) && (other.was_up(time) != Some(false) || own.was_up(time) == Some(false))
         };
         late.iter().copied().find(|scrape| !others.iter().any(|other| has_answered(other, scrape.time)))
     }
+}
+
+/// Returns a target as each of its series shows it, because only one queue of an agent may be stuck.
+fn series_of<'a>(target: &Target<'a>) -> impl Iterator<Item = (SeriesKey, Target<'a>)> + use<'a> {
+    let key = target.key();
+    target.in_each_series().into_iter().enumerate().filter_map(move |(place, one)| Some(((key, place), one?)))
 }

@@ -1,9 +1,9 @@
-//! Keeps the gaps and the usual delay of one [target](super::newcomers).
+//! Keeps the gaps and the usual delay of a [target](super::newcomers), as one of its series shows them.
 
 use super::late::{Missed, WATCHED_FOR};
-use super::rhythm::interval_of;
+use super::rhythm::{interval_of, tolerance};
 use super::targets::Target;
-use super::times::{MIN_PAUSE, QUEUE_SPREAD, SCRAPE_TIMEOUT};
+use super::times::{MIN_PAUSE, QUEUE_SPREAD};
 use farview_model::TimeRange;
 
 /// Time after a late backlog in which a shorter delay counts as its rest, in ms.
@@ -41,8 +41,8 @@ pub(super) struct Progress {
     is_first_delivery: bool,
     /// The lowest age that the oldest scrape of a delivery has had, if this member has seen a delivery.
     usual_delay: Option<i64>,
-    /// The ages that the newest and the oldest scrape of its last delivery have had.
-    last_ages: TimeRange,
+    /// That age at its last delivery.
+    last_delay: i64,
     /// The further delay from which a scrape is late.
     tolerance: i64,
     /// Late scrapes that are not reported yet, because the target may always be so late.
@@ -61,7 +61,7 @@ impl Progress {
             is_loaded: false,
             is_first_delivery: false,
             usual_delay: None,
-            last_ages: TimeRange::EMPTY,
+            last_delay: 0,
             tolerance: QUEUE_SPREAD,
             unreported: None,
             reported: None,
@@ -71,20 +71,14 @@ impl Progress {
 
     /// Begins with the scrapes up to a time, which this member has not seen arriving.
     pub(super) fn loaded(target: &Target<'_>, until: i64) -> Self {
-        let mut progress = Self { is_loaded: true, tolerance: tolerance_of(target, false), ..Self::new() };
+        let mut progress = Self { is_loaded: true, ..Self::new() };
         progress.fill(target, until);
-        progress.begin_at(target.earliest());
         progress
     }
 
-    /// Begins with a target of a steady sender that this member has not seen arriving.
+    /// Like [`Self::loaded`], for a steady sender. Its other gaps are [watched](super::gaps) after an outage.
     pub(super) fn loaded_steady(target: &Target<'_>) -> Self {
-        Self { gaps: vec![TimeRange::new(i64::MIN, target.earliest() - 1)], is_loaded: true, ..Self::new() }
-    }
-
-    /// Notes that the scrapes from a time on have been loaded.
-    pub(super) fn begin_at(&mut self, time: i64) {
-        self.gaps[0].maxt = self.gaps[0].maxt.min(time - 1);
+        Self { gaps: vec![TimeRange::new(i64::MIN, target.first() - 1)], is_loaded: true, ..Self::new() }
     }
 
     /// Returns whether a gap may have got a scrape.
@@ -93,29 +87,23 @@ impl Progress {
     }
 
     /// Reads the new scrapes. Returns those that were late at the time up to which rules have gone on.
-    pub(super) fn update(
-        &mut self,
-        target: &Target<'_>,
-        is_steady: bool,
-        unawaited_until: i64,
-        now: i64,
-    ) -> Vec<Arrival> {
+    pub(super) fn update(&mut self, target: &Target<'_>, unawaited_until: i64, now: i64) -> Vec<Arrival> {
         if self.reported.take_if(|time| now - *time >= REST_WITHIN).is_some() {
             // Its delay may have risen for good.
-            self.usual_delay = self.usual_delay.max(Some(self.last_ages.maxt));
+            self.usual_delay = self.usual_delay.max(Some(self.last_delay));
         }
         let mut arrived = self.fill(target, target.last());
         let Some(oldest) = arrived.first() else { return arrived };
         let delay = (now - oldest.time).max(0);
         let usual_delay = self.usual_delay.unwrap_or(delay).min(delay);
         self.is_first_delivery = self.usual_delay.replace(usual_delay).is_none();
-        self.last_ages = TimeRange::new((now - target.last()).max(0), delay);
-        self.tolerance = tolerance_of(target, is_steady);
+        self.last_delay = delay;
         let normal_delay = match self.reported {
             Some(_) => QUEUE_SPREAD.min(usual_delay + REST_FROM),
             None => self.tolerance,
         };
-        arrived.retain(|scrape| scrape.time <= unawaited_until - normal_delay);
+        // Prometheus writes a stale marker only after another interval.
+        arrived.retain(|scrape| scrape.time <= unawaited_until - normal_delay && !target.has_ended_at(scrape.time));
         arrived
     }
 
@@ -137,8 +125,10 @@ impl Progress {
             }
             self.gaps.push(TimeRange::new(from, gap.maxt));
         }
-        let shortest = if arrived.is_empty() { self.tolerance } else { tolerance_of(target, false) };
-        let is_watched = |gap: &TimeRange| gap.maxt - shortest > gap.mint && gap.maxt > until - WATCHED_FOR;
+        if !arrived.is_empty() {
+            self.tolerance = tolerance(interval_of(target));
+        }
+        let is_watched = |gap: &TimeRange| gap.maxt - self.tolerance > gap.mint && gap.maxt > until - WATCHED_FOR;
         self.gaps.retain(|gap| gap.mint == i64::MIN || is_watched(gap));
         self.gaps.drain(1..self.gaps.len().saturating_sub(MAX_GAPS).max(1));
         arrived
@@ -151,14 +141,11 @@ impl Progress {
         self.unreported = Some(LateScrapes { after: known.after.min(new.after), delay: known.delay.max(new.delay) });
     }
 
-    /// Returns the time before the late scrapes, once the target has shown that it can be earlier, or if they are the rest of a backlog.
+    /// Returns the time before the late scrapes, unless the target is known to be always so late.
     pub(super) fn take_backlog(&mut self, now: i64) -> Option<i64> {
-        let delay = self.unreported?.delay;
         let tolerance = if self.reported.is_some() { MIN_PAUSE } else { self.tolerance };
-        // The target or this member may end before the next delivery shows the usual delay.
-        let age = self.last_ages.mint;
-        let has_caught_up = self.is_first_delivery && age < MIN_PAUSE && delay - age >= MIN_PAUSE;
-        if has_caught_up || delay - self.usual_delay? >= tolerance {
+        // The target may end before a further delivery shows its usual delay.
+        if self.unreported?.delay - self.usual_delay? >= tolerance || self.is_first_delivery {
             self.reported = Some(now);
         }
         self.unreported.take_if(|_| self.reported.is_some()).map(|late| late.after)
@@ -176,10 +163,15 @@ impl Progress {
         Some(Missed::after(target, until))
     }
 
-    /// Stops watching further scrapes if the target is on time. Its sender is steady, so a later silence is noticed.
-    pub(super) fn end(&mut self, target: &Target<'_>, now: i64) {
-        if self.unreported.is_none() && self.reported.is_none() && now - target.last() < QUEUE_SPREAD {
-            self.gaps.retain(|gap| gap.maxt < i64::MAX);
+    /// Stops watching further scrapes if the target is on time. Its sender is steady, so a later silence is noticed. That does not apply after a
+    /// stale marker, which another agent may continue.
+    pub(super) fn follow_steady(&mut self, target: &Target<'_>, now: i64) {
+        let is_open = self.gaps.last().is_some_and(|gap| gap.maxt == i64::MAX);
+        if target.series.has_ended() {
+            self.gaps.extend((!is_open).then(|| TimeRange::new(target.last() + 1, i64::MAX)));
+        } else if is_open && self.unreported.is_none() && self.reported.is_none() && now - target.last() < QUEUE_SPREAD
+        {
+            self.gaps.pop();
         }
     }
 
@@ -187,11 +179,4 @@ impl Progress {
     pub(super) fn lacks(&self, times: TimeRange) -> bool {
         self.gaps.iter().any(|gap| gap.intersect(times) == times)
     }
-}
-
-/// Returns the delay beyond the usual one from which a scrape of a target is late, in ms. A scrape can take as long as its interval.
-fn tolerance_of(target: &Target<'_>, is_steady: bool) -> i64 {
-    let tolerance = (interval_of(target).unwrap_or(MIN_PAUSE) + SCRAPE_TIMEOUT).max(QUEUE_SPREAD);
-    // Among the many new targets of steady senders, there is always one with a slow scrape.
-    if is_steady { tolerance } else { tolerance.min(MIN_PAUSE) }
 }

@@ -1,7 +1,7 @@
 //! Reads the scrape interval of a target from its recent scrapes.
 
 use super::targets::Target;
-use super::times::{MAX_INTERVAL, MIN_PAUSE};
+use super::times::{MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD, SCRAPE_TIMEOUT};
 use farview_model::TimeRange;
 
 /// Time for which a steady sender has sent `up`, in ms.
@@ -12,6 +12,11 @@ pub(super) const MAX_JOBS: usize = 16;
 /// Returns the scrape interval of a target, in ms.
 pub(super) fn interval_of(target: &Target<'_>) -> Option<i64> {
     Rhythm::of(target)?.interval
+}
+
+/// Returns the delay from which a scrape with this interval is late, in ms. A scrape can take as long as its interval.
+pub(super) fn tolerance(interval: Option<i64>) -> i64 {
+    interval.map_or(MIN_PAUSE, |interval| (interval + SCRAPE_TIMEOUT).clamp(QUEUE_SPREAD, MIN_PAUSE))
 }
 
 /// The recent scrapes of a target.

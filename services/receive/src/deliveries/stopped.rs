@@ -10,7 +10,7 @@
 //! The invariant: a steady target of such agents stops unnoticed only if it has a stale marker, or if its instance goes on with other labels.
 
 use super::late::Missed;
-use super::rhythm::{STEADY_AFTER, interval_of};
+use super::rhythm::{STEADY_AFTER, interval_of, tolerance};
 use super::targets::Target;
 use super::times::{MIN_PAUSE, QUEUE_SPREAD};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +23,8 @@ const WATCHED_EVERY: i64 = 10_000;
 /// The targets of a sender that have stopped without a stale marker.
 pub(super) struct Stopped<'t, 'a> {
     all: &'t [Target<'a>],
+    /// The last scrape of the sender, in ms.
+    newest: i64,
     /// Each with its scrape interval in ms, the newest first.
     stopped: Vec<(&'t Target<'a>, i64)>,
 }
@@ -45,7 +47,7 @@ impl<'t, 'a> Stopped<'t, 'a> {
             }
         }
         stopped.sort_by_key(|(target, _)| std::cmp::Reverse(target.last()));
-        Self { all, stopped }
+        Self { all, newest, stopped }
     }
 
     /// Returns the last scrapes of the steady targets that have no successor, in ms.
@@ -68,7 +70,11 @@ impl<'t, 'a> Stopped<'t, 'a> {
     /// Returns the first missed scrape of the targets that have stopped last. One that is new or seems to be replaced may deliver it too.
     pub(super) fn first_missed_scrapes(&self) -> Vec<Missed> {
         let mut times = BTreeSet::new();
-        let watched = self.stopped.iter().filter(|(target, _)| times.insert(target.last() / WATCHED_EVERY));
+        let is_late = |(target, interval): &&(&Target<'_>, i64)| {
+            self.newest - target.last() >= interval + tolerance(Some(*interval))
+        };
+        let watched =
+            self.stopped.iter().filter(is_late).filter(|(target, _)| times.insert(target.last() / WATCHED_EVERY));
         let missed =
             |(target, interval): &(&Target<'_>, i64)| Missed::after(target, target.last() + interval + QUEUE_SPREAD);
         watched.take(MAX_WATCHED).map(missed).collect()

@@ -41,13 +41,10 @@ pub(super) struct Target<'a> {
     pub(super) is_probe: bool,
     /// Whether another replica of its sender has stopped, and may deliver the scrapes that this one misses.
     pub(super) has_silent_replica: bool,
-    /// Its series `up`, if this member has that one.
-    up: Option<SeriesRef<'a>>,
-    /// The series whose last scrape is the oldest.
-    slowest: SeriesRef<'a>,
+    /// Its series in the order of [`OF_SCRAPES`], as far as this member has them.
+    all: [Option<SeriesRef<'a>>; 5],
     id: SeriesId,
     key: u64,
-    earliest: i64,
     last: i64,
 }
 
@@ -99,11 +96,6 @@ impl<'a> Target<'a> {
         self.series.range().mint
     }
 
-    /// Returns the time of the first sample in any of its series, in ms. Their slots may have left the memory up to different times.
-    pub(super) fn earliest(&self) -> i64 {
-        self.earliest
-    }
-
     /// Returns the time of its last scrape, in ms.
     pub(super) fn last(&self) -> i64 {
         self.last
@@ -111,22 +103,22 @@ impl<'a> Target<'a> {
 
     /// Returns whether its last scrape up to a time in ms has succeeded, if this member can tell.
     pub(super) fn was_up(&self, time: i64) -> Option<bool> {
-        let samples = samples_of(self.stream, &self.up?.id(), TimeRange::new(time - MAX_INTERVAL, time));
+        let samples = samples_of(self.stream, &self.up()?.id(), TimeRange::new(time - MAX_INTERVAL, time));
         samples.values.last().map(|value| *value > 0.0)
     }
 
     /// Returns the time of its first scrape after a time that has succeeded or has failed, if this member can tell. Times are in ms.
     pub(super) fn next_scrape(&self, after: i64, has_succeeded: bool) -> Option<i64> {
-        let samples = samples_of(self.stream, &self.up?.id(), TimeRange::new(after + 1, self.last));
+        let samples = samples_of(self.stream, &self.up()?.id(), TimeRange::new(after + 1, self.last));
         let is_wanted = |value: &f64| if has_succeeded { *value > 0.0 } else { *value == 0.0 };
         Some(samples.timestamps[samples.values.iter().position(is_wanted)?])
     }
 
     /// Returns its scrapes in a range: the time in ms, and whether it has succeeded if this member can tell.
     pub(super) fn scrapes(&self, range: TimeRange) -> Vec<(i64, Option<bool>)> {
-        let samples = samples_of(self.stream, &self.up.unwrap_or(self.series).id(), range);
+        let samples = samples_of(self.stream, &self.up().unwrap_or(self.series).id(), range);
         let scrapes = samples.timestamps.into_iter().zip(samples.values).filter(|(_, value)| !is_stale_nan(*value));
-        scrapes.map(|(time, value)| (time, self.up.map(|_| value > 0.0))).collect()
+        scrapes.map(|(time, value)| (time, self.up().map(|_| value > 0.0))).collect()
     }
 
     /// Returns an ID that is the same in each round.
@@ -139,9 +131,13 @@ impl<'a> Target<'a> {
         self.key
     }
 
-    /// Returns the target as the slowest queue of its agent has delivered it. The result has another key.
-    pub(super) fn in_slowest_queue(&self) -> Self {
-        Self { series: self.slowest, key: !self.key, last: self.last.min(self.slowest.range().maxt), ..*self }
+    /// Returns the target as each of its series shows it, in the order of [`OF_SCRAPES`]. Each series may come through another queue.
+    pub(super) fn in_each_series(&self) -> [Option<Self>; 5] {
+        self.all.map(|one| one.map(|series| Self { series, last: self.last.min(series.range().maxt), ..*self }))
+    }
+
+    fn up(&self) -> Option<SeriesRef<'a>> {
+        self.all[0]
     }
 
     /// Returns the labels of its series `up`.
@@ -191,29 +187,32 @@ impl<'a> ScrapeSeries<'a> {
         let probes = self.of_probes.iter().flat_map(Selection::iter);
         let probing_jobs: BTreeSet<_> = probes.map(|series| series.get("job")).collect();
         let last = |series: &SeriesRef<'_>| series.range().maxt;
-        let mut by_labels: BTreeMap<u64, [SeriesRef<'_>; 4]> = BTreeMap::new();
-        // A target's first series is `up`, if this member has it.
-        for series in self.of_scrapes.iter().flat_map(Selection::iter) {
-            let mut hasher = DefaultHasher::new();
-            series.pairs().filter(|(name, _)| *name != METRIC_NAME).for_each(|pair| pair.hash(&mut hasher));
-            let [_, longest, oldest, newest] = by_labels.entry(hasher.finish()).or_insert([series; 4]);
-            *longest = std::cmp::min_by_key(*longest, series, |series| series.range().mint);
-            *oldest = std::cmp::min_by_key(*oldest, series, last);
-            *newest = std::cmp::max_by_key(series, *newest, last);
+        let mut by_labels: BTreeMap<u64, [Option<SeriesRef<'_>>; 5]> = BTreeMap::new();
+        for (place, selection) in self.of_scrapes.iter().enumerate() {
+            for series in selection.iter() {
+                let mut hasher = DefaultHasher::new();
+                series.pairs().filter(|(name, _)| *name != METRIC_NAME).for_each(|pair| pair.hash(&mut hasher));
+                by_labels.entry(hasher.finish()).or_default()[place] = Some(series);
+            }
         }
         let of_stream = self.stream.external().hash64();
-        by_labels.into_iter().map(move |(hash, [first, longest, oldest, newest])| Target {
-            stream: self.stream,
-            series: newest,
-            behind: Some(oldest).filter(|oldest| !oldest.has_ended() && last(&newest) - last(oldest) > QUEUE_SPREAD),
-            is_probe: probing_jobs.contains(&newest.get("job")),
-            has_silent_replica: false,
-            up: Some(first).filter(|first| first.metric_name() == "up"),
-            slowest: oldest,
-            id: first.id(),
-            key: hash ^ of_stream,
-            earliest: longest.range().mint,
-            last: last_until(self.stream, newest, now),
+        by_labels.into_iter().filter_map(move |(hash, all)| {
+            let present = || all.into_iter().flatten();
+            let oldest = present().min_by_key(last)?;
+            // Of several series with the last scrape, this is the first one.
+            let newest = present().rev().max_by_key(last)?;
+            Some(Target {
+                stream: self.stream,
+                series: newest,
+                behind: Some(oldest)
+                    .filter(|oldest| !oldest.has_ended() && last(&newest) - last(oldest) > QUEUE_SPREAD),
+                is_probe: probing_jobs.contains(&newest.get("job")),
+                has_silent_replica: false,
+                all,
+                id: present().next()?.id(),
+                key: hash ^ of_stream,
+                last: last_until(self.stream, newest, now),
+            })
         })
     }
 }

@@ -26,7 +26,8 @@ fn the_backlog_of_a_new_sender_is_late_but_a_pause_or_its_usual_delay_is_none() 
         (0, vec![(3..=4, 8), (5..=9, 9), (10..=10, 10)], vec![[2, 9]]),
         (0, vec![(3..=20, 20)], vec![[2, 20]]),
         (0, vec![(8..=8, 8), (9..=9, 9)], vec![]),
-        (5, vec![(3..=3, 8), (4..=4, 9)], vec![]),
+        // Only its first delivery is reported, and the two minutes after it.
+        (5, vec![(3..=3, 8), (4..=4, 9), (5..=5, 10), (6..=6, 11)], vec![[1, 8]]),
         // The new scrapes arrive first, and may make the sender steady.
         (0, vec![(8..=8, 8), (3..=7, 9)], vec![[2, 9]]),
         (0, vec![(7..=7, 7), (8..=8, 8), (9..=9, 9), (13..=13, 13), (17..=17, 17), (3..=6, 18)], vec![[2, 18]]),
@@ -235,14 +236,14 @@ fn the_backlog_of_one_queue_is_late() {
 }
 
 #[test]
-fn a_sender_that_is_always_late_has_no_backlog_after_a_restart() {
+fn a_sender_that_is_always_late_is_reported_only_at_first_and_causes_no_warning() {
     let head = Head::new(0);
     let deliveries = deliveries();
     for minute in 2..10 {
         add(&head, "up", quarters(0..=minute), 1.0);
         assert_eq!(announced(&deliveries, &head, (minute + 2) * MINUTE).unwrap().backlog_after, None);
     }
-    assert!(late_minutes(&deliveries).is_empty());
+    assert_eq!(late_minutes(&deliveries), [[2, 6]]);
 }
 
 #[test]
@@ -365,4 +366,64 @@ fn rules_do_not_wait_for_the_rest_of_one_new_agent_of_a_steady_sender() {
         assert_eq!(announced(&deliveries, &head, step * 15_000).unwrap().backlog_after, None, "{step}");
     }
     assert_eq!(late_minutes(&deliveries), [[29, 37]]);
+}
+
+#[test]
+fn the_backlog_of_a_target_that_has_moved_to_a_new_agent_is_late() {
+    let head = Head::new(0);
+    let deliveries = started_at(&head, 0);
+    for minute in 0..=30 {
+        add_target(&head, ["", "node", "old"], minutes(minute..=minute), 1.0);
+        match minute {
+            ..20 => add_target(&head, ["", "node", "moved"], minutes(minute..=minute), 1.0),
+            20 => add_target(&head, ["", "node", "moved"], minutes(20..=20), f64::from_bits(STALE_NAN_BITS)),
+            30 => add_target(&head, ["", "node", "moved"], minutes(21..=30), 1.0),
+            _ => {}
+        }
+        announced(&deliveries, &head, minute * MINUTE);
+    }
+    assert_eq!(late_minutes(&deliveries), [[20, 30]]);
+}
+
+#[test]
+fn the_backlog_of_a_queue_that_is_stuck_from_its_start_is_late() {
+    let head = Head::new(0);
+    let deliveries = started_at(&head, 0);
+    for minute in 1..=8 {
+        add(&head, "up", minutes(1..=minute), 1.0);
+        if minute == 8 {
+            add(&head, "scrape_series_added", minutes(1..=8), 1.0);
+        }
+        announced(&deliveries, &head, minute * MINUTE);
+    }
+    assert_eq!(late_minutes(&deliveries), [[0, 8]]);
+}
+
+#[test]
+fn the_backlog_of_a_target_that_has_ended_before_its_first_delivery_is_late() {
+    let head = Head::new(0);
+    let deliveries = started_at(&head, 0);
+    add(&head, "up", quarters(1..=2), 1.0);
+    announced(&deliveries, &head, 5 * MINUTE);
+    assert_eq!(late_minutes(&deliveries), [[0, 5]]);
+}
+
+#[test]
+fn slow_scrapes_and_stale_markers_are_no_backlog() {
+    let head = Head::new(0);
+    let deliveries = started_at(&head, 0);
+    // The sender becomes steady in between.
+    for time in (0..25 * MINUTE).step_by(5_000) {
+        add_target(&head, ["", "node", "fast"], std::iter::once(time), 1.0);
+        match time % MINUTE {
+            45_000 => add_target(&head, ["", "snmp", "slow"], std::iter::once(time - 45_000), 1.0),
+            0 if time < 5 * MINUTE => add_target(&head, ["", "pods", "ends"], std::iter::once(time), 1.0),
+            _ => {}
+        }
+        if time == 6 * MINUTE + 10_000 {
+            add_target(&head, ["", "pods", "ends"], minutes(5..=5), f64::from_bits(STALE_NAN_BITS));
+        }
+        announced(&deliveries, &head, time);
+    }
+    assert!(late_minutes(&deliveries).is_empty(), "{:?}", late_minutes(&deliveries));
 }
