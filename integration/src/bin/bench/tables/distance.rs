@@ -36,6 +36,8 @@ pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
                     .await?;
             let query = servers::query(build, dir, &[&store], &[]).await?;
             let subject = Subject::new(build.column(), [&query, &store]);
+            // A store reads its index headers in the background. This query waits for them, and reads nothing else.
+            subject.ask(&Request::instant("no_such_metric", range.maxt)).await?;
             usage::idle(&subject.pids).await?;
             let bytes = async || store.metric("thanos_objstore_bucket_operation_fetched_bytes_total", "").await;
             let bytes_before = bytes().await?;
