@@ -225,7 +225,7 @@ impl Deliveries {
         let streams = head.streams();
         let found = Vec::from_iter(streams.iter().map(|stream| ScrapeSeries::select(stream, slots)));
         let mut targets = self.targets(&found, now);
-        self.clocks.lock().remove_from(&mut targets, now);
+        let ahead = self.clocks.lock().remove_from(&mut targets, now);
         targets.values_mut().for_each(|all| targets::note_silent_replicas(all));
         let scraping: BTreeSet<_> = targets.keys().filter(|(_, shard)| shard != PROBES).map(|key| &key.0).collect();
         let named = |key: &Key, info| SenderInfo { name: self.name(key), labels: key.0.clone(), ..info };
@@ -237,7 +237,10 @@ impl Deliveries {
         let senders = targets.iter().take(MAX_SENDERS).map(|(key, all)| (key.clone(), named(key, describe(key, all))));
         let mut senders = BTreeMap::from_iter(senders);
         let early = if slots.is_empty() { BTreeMap::new() } else { std::mem::take(&mut *self.early.lock()) };
-        let late = self.follow_newcomers(&targets, &senders, &early, slots, now);
+        let mut newcomers = self.newcomers.lock();
+        newcomers.begin_round(slots, self.late.first_start(now), &ahead);
+        let late = self.follow_newcomers(&mut newcomers, &targets, &senders, &early, now);
+        drop(newcomers);
         self.follow_outages(&targets, &mut senders, &early, slots, now);
         let mut awaited = std::mem::take(&mut *self.awaited_twins.lock());
         for (key, info) in &mut senders {
@@ -287,15 +290,13 @@ impl Deliveries {
     /// an outage.
     fn follow_newcomers(
         &self,
+        newcomers: &mut Newcomers,
         targets: &Targets<'_>,
         senders: &BTreeMap<Key, SenderInfo>,
         early: &BTreeMap<Labels, i64>,
-        slots: Slots,
         now: i64,
     ) -> Vec<(Key, i64)> {
-        let mut newcomers = self.newcomers.lock();
         let waits = self.waits.lock();
-        newcomers.begin_round(slots, self.late.first_start(now));
         let mut found = Vec::new();
         for (key @ (labels, _), info) in senders {
             let refused_since = self.backlogs.lock().get(labels).map(|backlog| backlog.began);

@@ -15,11 +15,12 @@ use std::collections::BTreeMap;
 pub(super) struct FastClocks(BTreeMap<(Labels, SeriesId), i64>);
 
 impl FastClocks {
-    /// Removes these targets, and finds further ones. `now` is in ms.
-    pub(super) fn remove_from(&mut self, targets: &mut Targets<'_>, now: i64) {
+    /// Finds further ones, and removes and returns them all. `now` is in ms.
+    pub(super) fn remove_from<'a>(&mut self, targets: &mut Targets<'a>, now: i64) -> Vec<Target<'a>> {
         let known = std::mem::take(&mut self.0);
         let newest = |target: &Target<'_>| target.series.range().maxt;
         let key = |target: &Target<'_>| (target.stream.external().clone(), target.series.id());
+        let mut removed = Vec::new();
         for all in targets.values_mut() {
             let is_on_time = |target: &Target<'_>| {
                 !target.series.has_ended() && (now - MIN_PAUSE..=now + QUEUE_SPREAD).contains(&newest(target))
@@ -29,7 +30,9 @@ impl FastClocks {
                 has_other && newest(target) > now + QUEUE_SPREAD
                     || !known.is_empty() && known.get(&key(target)) == Some(&newest(target))
             };
-            self.0.extend(all.extract_if(.., is_ahead).map(|target| (key(&target), newest(&target))));
+            removed.extend(all.extract_if(.., is_ahead));
         }
+        self.0.extend(removed.iter().map(|target| (key(target), newest(target))));
+        removed
     }
 }

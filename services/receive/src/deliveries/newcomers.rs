@@ -74,12 +74,15 @@ pub(super) struct Newcomers {
 }
 
 impl Newcomers {
-    /// Begins a round over `slots`. `history_until` is the time of the first start of the receivers, in ms.
-    pub(super) fn begin_round(&mut self, slots: Slots, history_until: i64) {
+    /// Begins a round over `slots`. `history_until` is the time of the first start of the receivers, in ms. The targets that are
+    /// [`ahead`](super::clocks) are not late, and must not look new when their clock is corrected.
+    pub(super) fn begin_round(&mut self, slots: Slots, history_until: i64, ahead: &[Target<'_>]) {
         self.has_loaded = !std::mem::replace(&mut self.slots, slots).contains_all(slots);
         self.history_until = history_until;
         self.series.retain(|_, (_, round)| *round == self.round);
         self.round += 1;
+        let known = ahead.iter().flat_map(series_of);
+        self.series.extend(known.map(|(key, series)| (key, (Progress::loaded_steady(&series), self.round))));
     }
 
     /// Reads the new scrapes of a sender at a time, in ms.

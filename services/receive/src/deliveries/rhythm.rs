@@ -14,9 +14,10 @@ pub(super) fn interval_of(target: &Target<'_>) -> Option<i64> {
     Rhythm::of(target)?.interval
 }
 
-/// Returns the delay from which a scrape with this interval is late, in ms. A scrape can take as long as its interval.
+/// Returns the delay from which a scrape with this interval is late, in ms. A scrape can take as long as its interval, and then waits for its
+/// batch. Few timeouts are longer than a minute.
 pub(super) fn tolerance(interval: Option<i64>) -> i64 {
-    interval.map_or(MIN_PAUSE, |interval| (interval + SCRAPE_TIMEOUT).clamp(QUEUE_SPREAD, MIN_PAUSE))
+    (interval.unwrap_or(MIN_PAUSE).min(MIN_PAUSE) + SCRAPE_TIMEOUT).max(QUEUE_SPREAD)
 }
 
 /// The recent scrapes of a target.

@@ -70,8 +70,9 @@ impl<'t, 'a> Stopped<'t, 'a> {
     /// Returns the first missed scrape of the targets that have stopped last. One that is new or seems to be replaced may deliver it too.
     pub(super) fn first_missed_scrapes(&self) -> Vec<Missed> {
         let mut times = BTreeSet::new();
+        // The newest scrape has waited for its batch too.
         let is_late = |(target, interval): &&(&Target<'_>, i64)| {
-            self.newest - target.last() >= interval + tolerance(Some(*interval))
+            self.newest - target.last() >= interval + tolerance(Some(*interval)).min(MIN_PAUSE)
         };
         let watched =
             self.stopped.iter().filter(is_late).filter(|(target, _)| times.insert(target.last() / WATCHED_EVERY));

@@ -427,3 +427,27 @@ fn slow_scrapes_and_stale_markers_are_no_backlog() {
     }
     assert!(late_minutes(&deliveries).is_empty(), "{:?}", late_minutes(&deliveries));
 }
+
+#[test]
+fn a_new_target_that_times_out_after_a_minute_is_no_backlog() {
+    let head = Head::new(0);
+    let deliveries = started_at(&head, 0);
+    for minute in 1..5 {
+        add(&head, "up", minutes(minute..=minute), 0.0);
+        announced(&deliveries, &head, (minute + 1) * MINUTE + 6_000);
+    }
+    assert!(late_minutes(&deliveries).is_empty());
+}
+
+#[test]
+fn a_target_whose_fast_clock_is_corrected_is_not_new() {
+    let head = Head::new(0);
+    let deliveries = started_at(&head, 0);
+    for minute in 0..10 {
+        let ahead = if minute < 8 { 30_000 } else { 0 };
+        add_target(&head, ["", "node", "right"], minutes(minute..=minute), 1.0);
+        add_target(&head, ["", "node", "fast"], std::iter::once(minute * MINUTE + ahead), 1.0);
+        announced(&deliveries, &head, minute * MINUTE);
+    }
+    assert!(late_minutes(&deliveries).is_empty());
+}
