@@ -196,6 +196,7 @@ async fn an_alert_lacks_data_when_its_refused_results_exceed_the_memory() {
         let rules = Answer::get(&ruler.url(), "/api/v1/rules", &[]).await.unwrap().json.to_string();
         if rules.contains("the memory does not have them") { Ok(()) } else { Err(rules) }
     };
+    arrival(&inbox, "Wide", 0, Received::is_firing).await;
     farview_testkit::poll("the reader lacks data", has_overflowed).await.unwrap();
     arrival(&inbox, "Wide", 0, |alert| alert.is_firing() && alert.annotations["missing_data"].is_string()).await;
 }
