@@ -7,15 +7,13 @@
 use super::gaps::Gaps;
 use super::late::Missed;
 use super::targets::Target;
-use super::times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE};
+use super::times::{DELAYED_AFTER, DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE};
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::SenderInfo;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Delay beyond the scrape interval from which a sender is late, in ms. Query services report it only after [`MIN_PAUSE`].
 const LATE_AFTER: i64 = 45_000;
-/// Delay of the next scrape from which it counts as brief, or as caused by the start of a receiver. Prometheus sends a batch after 5 seconds.
-const DELAYED_AFTER: i64 = 7_000;
 /// Maximum number of other label sets of a sender.
 const MAX_OTHERS: usize = 16;
 

@@ -3,13 +3,11 @@
 use super::late::{Missed, WATCHED_FOR};
 use super::rhythm::{interval_of, tolerance};
 use super::targets::Target;
-use super::times::{MIN_PAUSE, QUEUE_SPREAD};
+use super::times::{DELAYED_AFTER, MIN_PAUSE, QUEUE_SPREAD};
 use farview_model::TimeRange;
 
 /// Time after a late backlog in which a shorter delay counts as its rest, in ms.
 const REST_WITHIN: i64 = 120_000;
-/// The delay beyond the usual one from which a scrape belongs to that rest, in ms. Prometheus sends a batch after 5 seconds.
-const REST_FROM: i64 = 7_000;
 /// Maximum number of gaps after the first scrape.
 const MAX_GAPS: usize = 64;
 
@@ -99,7 +97,7 @@ impl Progress {
         self.is_first_delivery = self.usual_delay.replace(usual_delay).is_none();
         self.last_delay = delay;
         let normal_delay = match self.reported {
-            Some(_) => QUEUE_SPREAD.min(usual_delay + REST_FROM),
+            Some(_) => QUEUE_SPREAD.min(usual_delay + DELAYED_AFTER),
             None => self.tolerance,
         };
         // Prometheus writes a stale marker only after another interval.

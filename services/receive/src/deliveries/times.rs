@@ -10,6 +10,8 @@ pub(super) const BACKLOG_WITHIN: i64 = 60_000;
 pub(super) const DROPPED_AFTER: i64 = 120_000;
 /// Maximum time by which one queue of a healthy sender is behind the others. Prometheus sends a batch after 5 seconds.
 pub(super) const QUEUE_SPREAD: i64 = 20_000;
+/// Delay of a scrape from which it is no longer usual. Prometheus sends a batch after 5 seconds.
+pub(super) const DELAYED_AFTER: i64 = 7_000;
 /// The default scrape timeout. A sample has the time at which its scrape began.
 pub(super) const SCRAPE_TIMEOUT: i64 = 10_000;
 /// Maximum time by which the clock of a sender is ahead.
