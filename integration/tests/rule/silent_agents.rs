@@ -184,9 +184,9 @@ async fn the_incident_of_a_new_agent_is_sent_although_the_receiver_restarts_whil
     let mut flags = rule_arguments(dir.path(), RULES, &inbox);
     flags.push("--no-farview.compaction".to_owned());
     let (mut all, url) = crate::receive::start_all(dir.path(), &Vec::from_iter(flags.iter().map(String::as_str))).await;
-    let began = now() - 8 * 60_000;
-    let cut_off = began + 2 * 60_000;
-    let incident = cut_off + 60_000..cut_off + 90_000;
+    let began = now() - 2 * 60_000;
+    let cut_off = now();
+    let incident = cut_off + 5_000..cut_off + 15_000;
     let of_node = |node: &str, until: i64| {
         let times = scrapes(began, until);
         let failed = |time: &i64| (*time, f64::from(node == "cut-off" && incident.contains(time)));
@@ -195,13 +195,14 @@ async fn the_incident_of_a_new_agent_is_sent_although_the_receiver_restarts_whil
             series("", "failed", node, times.iter().map(failed)),
         ]
     };
-    push(&url, &[of_node("cut-off", cut_off), of_node("healthy", now())].concat()).await;
+    push(&url, &[of_node("cut-off", cut_off), of_node("healthy", cut_off + 5 * 60_000)].concat()).await;
     arrival(&inbox, "On", 0, Received::is_firing).await;
     all.kill().await.unwrap();
     let restarted = now();
     all.restart().unwrap();
     all.ready().await.unwrap();
     arrival(&inbox, "On", restarted, Received::is_firing).await;
+    farview_testkit::until("the agent has a backlog", async || now() > cut_off + 35_000).await;
     push(&url, &of_node("cut-off", now())).await;
     assert!(incident.contains(&arrival(&inbox, "Failed", 0, Received::is_firing).await.starts_at));
 }
@@ -318,25 +319,20 @@ async fn an_alert_of_a_silent_agent_survives_a_restart_without_disk_and_bucket()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_incident_of_an_agent_that_is_cut_off_from_its_start_is_sent_after_a_restart() {
+async fn the_incident_of_an_agent_that_is_cut_off_from_its_start_is_sent_after_a_crash() {
     const RULES: &str = "groups: [{name: a, rules: [{alert: Failed, expr: 'failed > 0'}]}]";
     let dir = tempfile::tempdir().unwrap();
     let inbox = Inbox::start(None).await.unwrap();
     let mut flags = rule_arguments(dir.path(), RULES, &inbox);
     flags.push("--no-farview.compaction".to_owned());
     let (mut all, url) = crate::receive::start_all(dir.path(), &Vec::from_iter(flags.iter().map(String::as_str))).await;
-    let object = dir.path().join("bucket/farview/journal/receive/late-backlogs.json");
-    let has_started = async || std::fs::read_to_string(&object).is_ok_and(|text| text.contains("first_start"));
-    farview_testkit::until("the first start is stored", has_started).await;
     let began = now() + 5_000;
     farview_testkit::until("the agent has a backlog", async || now() > began + 30_000).await;
     let times = scrapes(began, now());
     let failed = times.iter().map(|time| (*time, f64::from(*time == times[1])));
     push(&url, &[series("", "up", "new", times.iter().map(|time| (*time, 1.0))), series("", "failed", "new", failed)])
         .await;
-    all.until("up", &[], "the backlog", |answer| !answer.vector().is_empty()).await.unwrap();
-    all.signal("TERM").await.unwrap();
-    all.ended().await.unwrap();
+    all.kill().await.unwrap();
     all.restart().unwrap();
     let alert = arrival(&inbox, "Failed", 0, Received::is_firing).await;
     assert!((times[1]..times[2]).contains(&alert.starts_at), "{alert:?}");

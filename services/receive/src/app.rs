@@ -151,7 +151,7 @@ async fn watch(receiver: Arc<Receiver>, labels: CommonLabels) {
         let receiver = Arc::clone(&receiver);
         let round = move || {
             let Receiver { journal, deliveries, admission, rules, metrics, .. } = &*receiver;
-            deliveries.round(journal.head(), journal.slots(), journal.now());
+            receiver.follow_senders();
             metrics.last_late_backlog.set(deliveries.late.last_arrival().unwrap_or(0) / 1_000);
             admission.round(journal, &rules.tenants);
         };
@@ -175,41 +175,35 @@ async fn read_senders_of_thanos(receiver: Arc<Receiver>, mut volume: watch::Rece
     std::future::pending::<()>().await;
 }
 
-/// Stores the late backlogs and the [divided times](ThanosPeers). Reads those of the other members whenever this one gets other slots. Does
-/// not return.
-async fn store_findings(receiver: &Receiver, folder: &Bucket) {
-    let Receiver { journal, deliveries, thanos_peers, rules, .. } = receiver;
+/// Stores the late backlogs and the [divided times](ThanosPeers). Reads those of the other members whenever this one gets other slots. After
+/// its first slots, it also reads the last requests of the members that have stopped. Does not return.
+async fn store_findings(receiver: Arc<Receiver>, folder: Bucket) {
+    let Receiver { journal, deliveries, thanos_peers, rules, .. } = &*receiver;
     let mut read_for = None;
+    let mut needs_last_segments = rules.tenants.flags.expects_senders;
     loop {
-        let slots = Some(journal.slots());
-        let has_other_slots = slots != read_for;
+        let slots = journal.slots();
+        let has_other_slots = Some(slots) != read_for;
         let mut results = Vec::new();
         if let Some(peers) = thanos_peers.as_ref().filter(|peers| has_other_slots || !peers.is_stored()) {
-            results.push(peers.sync(folder, journal.now()).await);
+            results.push(peers.sync(&folder, journal.now()).await);
         }
         if rules.tenants.flags.expects_senders && (has_other_slots || !deliveries.late.is_stored()) {
-            results.push(deliveries.late.sync(folder, journal.now()).await);
+            results.push(deliveries.late.sync(&folder, journal.now()).await);
         }
-        let pause = Duration::from_millis(if results.is_empty() { 200 } else { 2_000 });
         match results.into_iter().find_map(Result::err) {
             // The journal reports that its bucket fails.
             Some(error) => tracing::debug!(%error, "cannot read or write the findings of the receivers, retrying"),
-            None => read_for = slots,
+            None => read_for = Some(slots),
         }
-        tokio::time::sleep(pause).await;
+        if needs_last_segments && read_for.is_some_and(|slots| !slots.is_empty()) {
+            match deliveries.read_last_segments(journal).await {
+                Ok(()) => needs_last_segments = false,
+                Err(error) => tracing::debug!(%error, "cannot read the last segments of the journal, retrying"),
+            }
+        }
+        tokio::time::sleep(Duration::from_secs(2)).await;
     }
-}
-
-/// Stores the late backlogs among the last requests. The next process could not tell that they were late.
-async fn store_last_findings(receiver: Arc<Receiver>, folder: &Bucket) -> anyhow::Result<()> {
-    let own = Arc::clone(&receiver);
-    let round = move || own.deliveries.round(own.journal.head(), own.journal.slots(), own.journal.now());
-    tokio::task::spawn_blocking(round).await?;
-    let Receiver { journal, deliveries, rules, .. } = &*receiver;
-    if rules.tenants.flags.expects_senders && !deliveries.late.is_stored() {
-        tokio::time::timeout(Duration::from_secs(2), deliveries.late.sync(folder, journal.now())).await??;
-    }
-    Ok(())
 }
 
 pub(crate) fn rules(
@@ -372,12 +366,9 @@ impl farview_bootstrap::App for App {
             });
         }
         if let Some(folder) = membership.folder.clone() {
-            let receiver = Arc::clone(&receiver);
+            let storing = store_findings(Arc::clone(&receiver), folder);
             process.tasks.spawn("findings", move |stop| async move {
-                stop.run_until_cancelled(store_findings(&receiver, &folder)).await;
-                if let Err(error) = store_last_findings(receiver, &folder).await {
-                    tracing::warn!(%error, "cannot store the last late backlogs of senders");
-                }
+                stop.run_until_cancelled(storing).await;
                 Ok(())
             });
         }

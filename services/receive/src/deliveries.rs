@@ -32,12 +32,14 @@ mod stopped;
 mod targets;
 mod times;
 mod twins;
+mod unseen;
 mod waits;
 
 use crate::config::TenantFlags;
 use clocks::FastClocks;
 use farview_head::record::{self, RecordWriter, SeriesId};
 use farview_head::{Head, SeriesRef, Stream};
+use farview_journal::{Journal, JournalError};
 use farview_model::{Labels, METRIC_NAME, Slots, TimeRange};
 use farview_storeapi::SenderInfo;
 use late::LateBacklogs;
@@ -47,10 +49,12 @@ use outage::{Interrupted, LastSamples, Outage};
 use parking_lot::Mutex;
 use silences::Silence;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 use stopped::Stopped;
 use targets::{Key, ScrapeSeries, Target, Targets};
-use times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE};
+use times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
 use twins::{AwaitedTwin, Twins};
+use unseen::{EXAMINED_WITHIN, Unseen, UnseenScrape};
 use waits::Waits;
 
 /// A sender has caught up if its samples are at most this much older than they were before the refusal, in ms.
@@ -137,7 +141,10 @@ pub(crate) struct Deliveries {
     /// By the names of the senders that have a silent agent.
     silent_labels: Mutex<BTreeMap<String, SilentLabels>>,
     pub(crate) late: LateBacklogs,
+    /// The time of the first start of the receivers, in ms.
+    pub(crate) first_start: OnceLock<i64>,
     newcomers: Mutex<Newcomers>,
+    unseen: Mutex<Unseen>,
     waits: Mutex<Waits>,
     clocks: Mutex<FastClocks>,
     /// For each sender, the times of its last scrapes without a break that the volume of Thanos has.
@@ -206,7 +213,7 @@ impl Deliveries {
 
     /// Records a request if this member is starting. Afterwards its series would no longer show that they were late.
     pub(crate) fn note_early(&self, series: &[Sampled]) {
-        if self.sender_labels.is_none() || !self.announced.lock().1.is_empty() {
+        if !self.is_starting() {
             return;
         }
         let mut early = self.early.lock();
@@ -215,6 +222,29 @@ impl Deliveries {
                 early.entry(self.sender(external, record::labels(key).unwrap_or_default().iter())).or_insert(i64::MAX);
             *oldest = times.mint.min(*oldest);
         }
+    }
+
+    /// Like [`Self::note_early`], for all [late scrapes](is_late_scrape) of a request that arrives at a time, in ms.
+    pub(crate) fn note_early_scrapes(&self, series: &[Sampled], arrived: i64) {
+        if self.is_starting() {
+            let mut unseen = self.unseen.lock();
+            for Sampled { external, key, times } in series {
+                unseen.add(external, record::id(key), UnseenScrape { time: times.mint, arrived });
+            }
+        }
+    }
+
+    /// Records the late scrapes in the last segments of the members that have stopped.
+    pub(crate) async fn read_last_segments(&self, journal: &Journal) -> Result<(), JournalError> {
+        // A round must get all of them together.
+        let mut found = Unseen::default();
+        journal.examine_last_segments(EXAMINED_WITHIN, |segment, created| found.add_segment(segment, created)).await?;
+        self.unseen.lock().extend(found);
+        Ok(())
+    }
+
+    fn is_starting(&self) -> bool {
+        self.sender_labels.is_some() && self.announced.lock().1.is_empty()
     }
 
     /// Reads the progress from the series in memory. It is called every second, and may block.
@@ -237,10 +267,7 @@ impl Deliveries {
         let senders = targets.iter().take(MAX_SENDERS).map(|(key, all)| (key.clone(), named(key, describe(key, all))));
         let mut senders = BTreeMap::from_iter(senders);
         let early = if slots.is_empty() { BTreeMap::new() } else { std::mem::take(&mut *self.early.lock()) };
-        let mut newcomers = self.newcomers.lock();
-        newcomers.begin_round(slots, self.late.first_start(now), &ahead);
-        let late = self.follow_newcomers(&mut newcomers, &targets, &senders, &early, now);
-        drop(newcomers);
+        let late = self.follow_newcomers(&targets, &senders, &ahead, slots, now);
         self.follow_outages(&targets, &mut senders, &early, slots, now);
         let mut awaited = std::mem::take(&mut *self.awaited_twins.lock());
         for (key, info) in &mut senders {
@@ -290,12 +317,15 @@ impl Deliveries {
     /// an outage.
     fn follow_newcomers(
         &self,
-        newcomers: &mut Newcomers,
         targets: &Targets<'_>,
         senders: &BTreeMap<Key, SenderInfo>,
-        early: &BTreeMap<Labels, i64>,
+        ahead: &[Target<'_>],
+        slots: Slots,
         now: i64,
     ) -> Vec<(Key, i64)> {
+        let mut newcomers = self.newcomers.lock();
+        newcomers.begin_round(slots, self.first_start.get().copied().unwrap_or(now), ahead);
+        let unseen = if slots.is_empty() { Unseen::default() } else { std::mem::take(&mut *self.unseen.lock()) };
         let waits = self.waits.lock();
         let mut found = Vec::new();
         for (key @ (labels, _), info) in senders {
@@ -305,10 +335,12 @@ impl Deliveries {
                 is_steady: info.is_steady,
                 new_until: waits.new_until(key),
                 awaited_since: waits.since(key).into_iter().chain(refused_since).min(),
-                early: early.get(labels).copied(),
             };
             let findings = newcomers.update(sender, now);
-            self.late.watch_newcomer(info, findings.missed, sender.targets, now);
+            if !unseen.is_empty() {
+                let after = newcomers.read_unseen(sender, &unseen, &self.late.times(&info.name), now);
+                found.extend(after.map(|after| (key.clone(), after)));
+            }
             found.extend(findings.backlog_after.map(|after| (key.clone(), after)));
             // A slow import would cause a warning for the series that have ended in its history.
             if let Some(after) = findings.backlog_after.filter(|_| findings.is_outage) {
@@ -543,6 +575,12 @@ impl Deliveries {
         let values: String = Vec::from_iter(values).join("-").chars().take(100).map(plain).collect();
         format!("{}@{:08x}", if values.is_empty() { "tenant" } else { &values }, labels.hash64() as u32)
     }
+}
+
+/// Returns whether a series with these labels shows the scrapes of a target, and its sample may be late. Times are in ms.
+pub(crate) fn is_late_scrape(labels: &[(&str, &str)], time: i64, now: i64) -> bool {
+    let is_of_scrapes = |(name, value): &(&str, &str)| *name == METRIC_NAME && targets::OF_SCRAPES.contains(value);
+    now - time >= QUEUE_SPREAD && labels.iter().any(is_of_scrapes)
 }
 
 /// Returns whether rulers write a metric, as far as its name shows that.

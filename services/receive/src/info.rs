@@ -62,10 +62,7 @@ impl Info for ReceiverInfo {
         // Slots that are announced without their senders would hide that one of them is silent.
         if deliveries.announced(shards.slots).is_none() {
             let receiver = Arc::clone(&self.receiver);
-            let round = move || {
-                let Receiver { journal, deliveries, .. } = &*receiver;
-                deliveries.round(journal.head(), journal.slots(), journal.now());
-            };
+            let round = move || receiver.follow_senders();
             tokio::task::spawn_blocking(round).await.map_err(|error| Status::internal(error.to_string()))?;
         }
         // All owners of a slot have the same data.

@@ -2,7 +2,7 @@
 
 use crate::admission::{Restriction, Verdict};
 use crate::config::check_tenant;
-use crate::deliveries::Sampled;
+use crate::deliveries::{Sampled, is_late_scrape};
 use crate::memory::{Memory, Pool};
 use crate::refusal::Refusal;
 use crate::sample::{LONG_LABELS, Sample, Series, Value, check_sample, normalise, show};
@@ -154,6 +154,8 @@ pub(crate) struct Intake {
     pub(crate) witness: Option<Witness>,
     /// Some of its series. If it is refused, they show when its sender has caught up.
     pub(crate) sampled: Vec<Sampled>,
+    /// All series with [late scrapes](is_late_scrape).
+    pub(crate) late_scrapes: Vec<Sampled>,
     rules: Arc<Rules>,
     verdict: Arc<Verdict>,
     sender: Sender,
@@ -174,6 +176,7 @@ impl Intake {
             outcome,
             witness,
             sampled: Vec::new(),
+            late_scrapes: Vec::new(),
             rules,
             verdict,
             sender,
@@ -308,9 +311,13 @@ impl Intake {
         if let Some((first, last)) = samples.first().zip(samples.last()) {
             let times = TimeRange::new(first.time, last.time);
             stream.times = stream.times.union(times);
-            if self.outcome.sent_series <= SAMPLED.0 || self.outcome.sent_series.is_multiple_of(SAMPLED.1) {
+            let is_sampled =
+                self.outcome.sent_series <= SAMPLED.0 || self.outcome.sent_series.is_multiple_of(SAMPLED.1);
+            let is_late = is_late_scrape(labels, first.time, self.now);
+            let lists = [is_sampled.then_some(&mut self.sampled), is_late.then_some(&mut self.late_scrapes)];
+            for list in lists.into_iter().flatten() {
                 self.memory.add(self.key.len() + size_of::<Sampled>())?;
-                self.sampled.push(Sampled { external: stream.external.clone(), key: self.key.clone(), times });
+                list.push(Sampled { external: stream.external.clone(), key: self.key.clone(), times });
             }
         }
         if let Some(refusal) = &stream.refusal {

@@ -154,6 +154,15 @@ impl Receiver {
         }
     }
 
+    /// Reads the progress of the senders from the series in memory. It may block.
+    pub(crate) fn follow_senders(&self) {
+        let slots = self.journal.slots();
+        if let Some(created) = self.journal.created() {
+            self.deliveries.first_start.get_or_init(|| created);
+        }
+        self.deliveries.round(self.journal.head(), slots, self.journal.now());
+    }
+
     /// Stores the valid samples that `decode` finds, and returns when they are durable. `memory` has the size of the encoded request.
     pub(crate) async fn store(
         &self,
@@ -193,6 +202,7 @@ impl Receiver {
             peers.note(&intake, &self.rules.tenants.flags.label_name);
         }
         let arrived = self.journal.now();
+        self.deliveries.note_early_scrapes(&intake.late_scrapes, arrived);
         let written = self.write(&sender.tenant, &mut intake).await;
         let now = self.journal.now();
         let is_repeated = written.as_ref().is_err_and(|refusal| refusal.status == StatusCode::SERVICE_UNAVAILABLE);

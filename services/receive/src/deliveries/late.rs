@@ -50,12 +50,6 @@ pub(super) struct Missed {
 }
 
 impl Missed {
-    /// Describes the scrapes of a target between its last one and a time, in ms.
-    pub(super) fn after(target: &Target<'_>, until: i64) -> Self {
-        let job = target.job().to_owned();
-        Self { around: (target.last(), until), job, instance: target.instance().to_owned(), arrived: 0 }
-    }
-
     fn is_same(&self, other: &Self) -> bool {
         self.around == other.around && self.job == other.job && self.instance == other.instance
     }
@@ -85,9 +79,6 @@ struct Sender {
     /// In the entry [`RESULTS`], the metrics that query services have named, each with its [`SenderInfo::reach`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     reaches: BTreeMap<String, i64>,
-    /// In the entry [`RESULTS`], the time of the first start of the receivers, in ms.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    first_start: Option<i64>,
 }
 
 impl Sender {
@@ -143,15 +134,13 @@ fn add(all: &mut Senders, others: Senders, now: i64) {
         own.silences.extend(other.silences);
         own.late.extend(other.late);
         own.metrics.extend(other.metrics);
-        own.first_start = own.first_start.into_iter().chain(other.first_start).min();
         for (metric, reach) in other.reaches {
             own.add_reach(metric, reach);
         }
     }
     all.retain(|_, sender| {
         sender.normalize(now);
-        let has_results = !sender.metrics.is_empty() || !sender.reaches.is_empty() || sender.first_start.is_some();
-        sender.is_watched() || !sender.late.is_empty() || has_results
+        sender.is_watched() || !sender.late.is_empty() || !sender.metrics.is_empty() || !sender.reaches.is_empty()
     });
 }
 
@@ -169,14 +158,6 @@ struct State {
 pub(crate) struct LateBacklogs(Mutex<State>);
 
 impl LateBacklogs {
-    /// Returns the time of the first start of the receivers. That is `now`, unless an earlier one is known. Both are in ms.
-    pub(super) fn first_start(&self, now: i64) -> i64 {
-        let State { senders, is_stored, .. } = &mut *self.0.lock();
-        let known = &mut senders.entry(RESULTS.to_owned()).or_default().first_start;
-        *is_stored &= known.is_some();
-        *known.get_or_insert(now)
-    }
-
     /// Watches the gaps of an outage that has ended at a time, in ms. `targets` are those of the sender.
     pub(super) fn watch(&self, sender: &SenderInfo, mut gaps: Vec<Missed>, targets: &[Target<'_>], now: i64) {
         if let Some(known) = self.0.lock().senders.get(&sender.name) {
@@ -187,16 +168,6 @@ impl LateBacklogs {
         }
         gaps.iter_mut().for_each(|gap| gap.arrived = gap.count_arrived(targets.iter()));
         self.start_watching(sender, Sender { gaps, ..Sender::default() }, now);
-    }
-
-    /// Like [`Self::watch`], for the scrapes of a sender that is not steady, unless a replica has them. Such senders may be many jobs that have
-    /// ended, so they get only half of the room.
-    pub(super) fn watch_newcomer(&self, sender: &SenderInfo, mut gaps: Vec<Missed>, targets: &[Target<'_>], now: i64) {
-        gaps.retain(|gap| gap.count_arrived(targets.iter()) == 0);
-        let has_room = || self.0.lock().senders.values().filter(|one| !one.gaps.is_empty()).count() < MAX_SENDERS / 2;
-        if !gaps.is_empty() && has_room() {
-            self.watch(sender, gaps, targets, now);
-        }
     }
 
     /// Watches the times in which a twin of a sender is silent.
@@ -266,11 +237,15 @@ impl LateBacklogs {
     /// Records a late backlog of a sender. It begins after a scrape, and a part of it has just arrived. Times are in ms.
     pub(super) fn report(&self, sender: &SenderInfo, after: i64, now: i64) {
         let times = TimeRange::new(after, now);
-        let is_logged = |known: &Sender| known.times().any(|known| known.overlaps(times));
-        if !self.0.lock().senders.get(&sender.name).is_some_and(is_logged) {
+        if !self.times(&sender.name).iter().any(|known| known.overlaps(times)) {
             tracing::warn!("{}", notice::late_backlog(&sender.name, times, now).text);
         }
         self.start_watching(sender, Sender { late: vec![(after, now)], ..Sender::default() }, now);
+    }
+
+    /// Returns the times of the late backlogs of a sender.
+    pub(super) fn times(&self, name: &str) -> Vec<TimeRange> {
+        self.0.lock().senders.get(name).into_iter().flat_map(Sender::times).collect()
     }
 
     /// Records a metric that rules may store without a backlog. See [`SenderInfo::reach`].

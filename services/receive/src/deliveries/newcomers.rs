@@ -12,24 +12,21 @@
 //! it has been more punctual, or when it catches up. Scrapes from before the first start of the receivers are history, because no rule has lacked them.
 //!
 //! The gaps are in memory only. A member that loads a target reads them from its series, and a target that has left the memory is new again.
-//! The first missed scrape is also stored in the bucket, because a member may stop before it has seen the backlog that it has accepted.
+//! A member may stop before it has seen a backlog that it has accepted. The next one finds these [scrapes](super::unseen) in the journal.
 //!
 //! The invariant: if a scrape arrives in a gap, and is later than usual by more than a scrape can take, then rules have
 //! [waited](super::waits) for it, a replica has delivered it before, or it is reported.
 
 use super::counterparts::Counterparts;
-use super::late::Missed;
 use super::progress::{Arrival, Progress};
-use super::rhythm::{STEADY_AFTER, interval_of};
+use super::rhythm::{STEADY_AFTER, interval_of, tolerance};
 use super::targets::Target;
-use super::times::QUEUE_SPREAD;
+use super::times::{MIN_PAUSE, QUEUE_SPREAD};
+use super::unseen::{Unseen, UnseenScrape};
 use farview_head::Stream;
 use farview_model::{Slots, TimeRange};
 use std::cell::LazyCell;
 use std::collections::HashMap;
-
-/// Maximum number of missed scrapes of a sender that are stored in one round.
-const MAX_STORED: usize = 16;
 
 /// The [key](Target::key) of a target, and the place of one of its [series](Target::in_each_series).
 type SeriesKey = (u64, usize);
@@ -44,8 +41,6 @@ pub(super) struct Sender<'t, 'a> {
     pub(super) new_until: Option<i64>,
     /// The time since which rules wait for it.
     pub(super) awaited_since: Option<i64>,
-    /// Its oldest sample that has arrived while this member started.
-    pub(super) early: Option<i64>,
 }
 
 /// The findings of a round about a sender.
@@ -55,8 +50,6 @@ pub(super) struct Findings {
     pub(super) backlog_after: Option<i64>,
     /// Whether that backlog is of a new sender, and of a target that has been on time. Rules do not wait for one agent of a steady sender.
     pub(super) is_outage: bool,
-    /// The scrapes that have become overdue.
-    pub(super) missed: Vec<Missed>,
 }
 
 #[derive(Default)]
@@ -86,42 +79,58 @@ impl Newcomers {
     }
 
     /// Reads the new scrapes of a sender at a time, in ms.
-    pub(super) fn update(&mut self, mut sender: Sender<'_, '_>, now: i64) -> Findings {
-        if let Some(early) = sender.early.filter(|_| sender.is_steady) {
-            // A backlog that arrives during the start may have made the sender steady. Otherwise, rules have waited for this member.
-            sender.is_steady = sender.targets.iter().any(|target| early - target.first() >= STEADY_AFTER);
-            sender.awaited_since = sender.awaited_since.into_iter().chain(sender.is_steady.then_some(early)).min();
-        }
-        let mut findings = Findings::default();
-        self.add_series(sender);
-        self.read_scrapes(sender, &mut findings, now);
-        for target in sender.targets {
-            for (key, series) in series_of(target) {
-                let Some((progress, _)) = self.series.get_mut(&key) else { continue };
-                if sender.is_steady {
-                    progress.follow_steady(&series, now);
-                } else if findings.missed.len() < MAX_STORED && series.series.id() == target.series.id() {
-                    findings.missed.extend(progress.take_missed(target, sender.awaited_since.unwrap_or(now)));
-                }
-            }
-        }
-        findings
-    }
-
-    /// Begins to follow the series that are new to this member.
-    fn add_series(&mut self, sender: Sender<'_, '_>) {
+    pub(super) fn update(&mut self, sender: Sender<'_, '_>, now: i64) -> Findings {
         for (key, series) in sender.targets.iter().flat_map(series_of) {
-            let known_until = series.last().min(sender.early.map_or(i64::MAX, |early| early - 1));
-            let begin = || match (self.has_loaded && series.first() <= known_until, sender.is_steady) {
+            let begin = || match (self.has_loaded, sender.is_steady) {
                 (true, true) => Progress::loaded_steady(&series),
-                (true, false) => Progress::loaded(&series, known_until),
+                (true, false) => Progress::loaded(&series, series.last()),
                 (false, _) => Progress::new(),
             };
             self.series.entry(key).or_insert_with(|| (begin(), 0)).1 = self.round;
         }
+        let findings = self.read_scrapes(sender, now);
+        for (key, series) in sender.targets.iter().filter(|_| sender.is_steady).flat_map(series_of) {
+            self.series.entry(key).and_modify(|(progress, _)| progress.follow_steady(&series, now));
+        }
+        findings
     }
 
-    fn read_scrapes(&mut self, sender: Sender<'_, '_>, findings: &mut Findings, now: i64) {
+    /// Lets the `unseen` scrapes of a sender arrive after [`Self::update`], unless they are in its `reported` backlogs. Returns the time before a
+    /// late backlog. Times are in ms.
+    pub(super) fn read_unseen(
+        &mut self,
+        mut sender: Sender<'_, '_>,
+        unseen: &Unseen,
+        reported: &[TimeRange],
+        now: i64,
+    ) -> Option<i64> {
+        let all = sender.targets.iter().flat_map(series_of);
+        let loaded = all.filter(|(key, _)| self.progress(*key).is_some_and(|progress| progress.is_loaded));
+        let mut found = Vec::from_iter(loaded.filter_map(|(key, series)| Some((key, series, unseen.of(&series)?))));
+        let oldest = found.iter().map(|(.., scrape)| scrape.time).min()?;
+        // The unseen scrapes may have made the sender steady.
+        let steady = sender.targets.iter().filter(|target| oldest - target.first() >= STEADY_AFTER);
+        let last_of_steady = steady.map(Target::last).max().filter(|_| sender.is_steady);
+        let is_continued = |(_, series, scrape): &mut (_, Target<'_>, UnseenScrape)| {
+            last_of_steady.is_some() && series.was_running_before(scrape.time)
+        };
+        let continued = Vec::from_iter(found.extract_if(.., is_continued).map(|(.., scrape)| scrape));
+        found.retain(|(_, series, scrape)| {
+            let is_reported = |times: &TimeRange| times.contains(scrape.time) && times.maxt >= scrape.arrived;
+            scrape.arrived - scrape.time >= tolerance(interval_of(series)) && !reported.iter().any(is_reported)
+        });
+        // If the other targets of a steady sender were late too, rules have waited for it.
+        let arrived = found.iter().map(|(.., scrape)| scrape.arrived).min()?;
+        let with_them =
+            continued.iter().filter(|scrape| scrape.arrived > arrived - MIN_PAUSE).map(|scrape| scrape.time);
+        sender.awaited_since = with_them.chain(last_of_steady).chain(sender.awaited_since).min();
+        let rewound = found.iter().map(|(key, series, scrape)| (*key, Progress::loaded(series, scrape.time - 1)));
+        self.series.extend(rewound.map(|(key, progress)| (key, (progress, self.round))));
+        self.read_scrapes(sender, now).backlog_after
+    }
+
+    fn read_scrapes(&mut self, sender: Sender<'_, '_>, now: i64) -> Findings {
+        let mut findings = Findings::default();
         let unawaited_until = sender.awaited_since.unwrap_or(now);
         let counterparts = LazyCell::new(|| Counterparts::of(sender.targets));
         let replicas = LazyCell::new(|| counterparts.by_target());
@@ -129,11 +138,7 @@ impl Newcomers {
         for (key, own) in sender.targets.iter().flat_map(series_of) {
             let Some(progress) = self.progress(key).filter(|progress| progress.may_change(&own)) else { continue };
             let mut progress = progress.clone();
-            let mut late = progress.update(&own, unawaited_until, now);
-            // A member that has just started may not have read the time of the first start yet.
-            late.retain(|scrape| {
-                scrape.time >= self.history_until || progress.is_loaded && scrape.before_gap.is_some()
-            });
+            let late = progress.update(&own, TimeRange::new(self.history_until, unawaited_until), now);
             if !late.is_empty() {
                 let others = &replicas[&own.key()];
                 let all = counterparts.streams().map(Stream::external);
@@ -152,6 +157,7 @@ impl Newcomers {
         }
         // Two replicas that deliver in the same round must not answer for each other, so the new progress counts only from here on.
         self.series.extend(updated);
+        findings
     }
 
     fn progress(&self, key: SeriesKey) -> Option<&Progress> {

@@ -1,6 +1,6 @@
 //! Keeps the gaps and the usual delay of a [target](super::newcomers), as one of its series shows them.
 
-use super::late::{Missed, WATCHED_FOR};
+use super::late::WATCHED_FOR;
 use super::rhythm::{interval_of, tolerance};
 use super::targets::Target;
 use super::times::{DELAYED_AFTER, MIN_PAUSE, QUEUE_SPREAD};
@@ -47,8 +47,6 @@ pub(super) struct Progress {
     unreported: Option<LateScrapes>,
     /// The time at which scrapes were last reported that were later than the tolerance allows.
     reported: Option<i64>,
-    /// The scrape after which the last result of [`Self::take_missed`] begins.
-    missed_after: Option<i64>,
 }
 
 impl Progress {
@@ -63,7 +61,6 @@ impl Progress {
             tolerance: QUEUE_SPREAD,
             unreported: None,
             reported: None,
-            missed_after: None,
         }
     }
 
@@ -84,13 +81,14 @@ impl Progress {
         self.gaps.iter().any(|gap| gap.overlaps(TimeRange::new(target.first(), target.last())))
     }
 
-    /// Reads the new scrapes. Returns those that were late at the time up to which rules have gone on.
-    pub(super) fn update(&mut self, target: &Target<'_>, unawaited_until: i64, now: i64) -> Vec<Arrival> {
+    /// Reads the new scrapes. Returns those that were late at the end of the times that rules have `evaluated`. Earlier ones are history.
+    pub(super) fn update(&mut self, target: &Target<'_>, evaluated: TimeRange, now: i64) -> Vec<Arrival> {
         if self.reported.take_if(|time| now - *time >= REST_WITHIN).is_some() {
             // Its delay may have risen for good.
             self.usual_delay = self.usual_delay.max(Some(self.last_delay));
         }
         let mut arrived = self.fill(target, target.last());
+        arrived.retain(|scrape| scrape.time >= evaluated.mint);
         let Some(oldest) = arrived.first() else { return arrived };
         let delay = (now - oldest.time).max(0);
         let usual_delay = self.usual_delay.unwrap_or(delay).min(delay);
@@ -101,7 +99,7 @@ impl Progress {
             None => self.tolerance,
         };
         // Prometheus writes a stale marker only after another interval.
-        arrived.retain(|scrape| scrape.time <= unawaited_until - normal_delay && !target.has_ended_at(scrape.time));
+        arrived.retain(|scrape| scrape.time <= evaluated.maxt - normal_delay && !target.has_ended_at(scrape.time));
         arrived
     }
 
@@ -147,18 +145,6 @@ impl Progress {
             self.reported = Some(now);
         }
         self.unreported.take_if(|_| self.reported.is_some()).map(|late| late.after)
-    }
-
-    /// Returns its first missed scrape, once that would be late at a time. It returns each one only once.
-    pub(super) fn take_missed(&mut self, target: &Target<'_>, time: i64) -> Option<Missed> {
-        let last = target.last();
-        let late_until = time - self.usual_delay? - MIN_PAUSE;
-        if late_until <= last || self.missed_after == Some(last) || target.series.has_ended() {
-            return None;
-        }
-        let until = Some(last + interval_of(target)? / 2 * 3).filter(|until| *until <= late_until)?;
-        self.missed_after = Some(last);
-        Some(Missed::after(target, until))
     }
 
     /// Stops watching further scrapes if the target is on time. Its sender is steady, so a later silence is noticed. That does not apply after a

@@ -76,8 +76,12 @@ impl<'t, 'a> Stopped<'t, 'a> {
         };
         let watched =
             self.stopped.iter().filter(is_late).filter(|(target, _)| times.insert(target.last() / WATCHED_EVERY));
-        let missed =
-            |(target, interval): &(&Target<'_>, i64)| Missed::after(target, target.last() + interval + QUEUE_SPREAD);
+        let missed = |(target, interval): &(&Target<'_>, i64)| Missed {
+            around: (target.last(), target.last() + interval + QUEUE_SPREAD),
+            job: target.job().to_owned(),
+            instance: target.instance().to_owned(),
+            arrived: 0,
+        };
         watched.take(MAX_WATCHED).map(missed).collect()
     }
 }

@@ -164,6 +164,12 @@ impl<'a> Target<'a> {
         samples_of(self.stream, &self.series.id(), TimeRange::new(time, time)).values.into_iter().any(is_stale_nan)
     }
 
+    /// Returns whether it has a sample before a time in ms, and the last of these is no stale marker.
+    pub(super) fn was_running_before(&self, time: i64) -> bool {
+        let earlier = samples_of(self.stream, &self.series.id(), TimeRange::new(i64::MIN, time - 1));
+        earlier.values.last().is_some_and(|value| !is_stale_nan(*value))
+    }
+
     /// Returns the times of its scrapes in a range, in ms.
     pub(super) fn times(&self, range: TimeRange) -> Vec<i64> {
         samples_of(self.stream, &self.series.id(), range).timestamps

@@ -13,6 +13,11 @@ fn deliveries() -> Deliveries {
     Deliveries::new(&farview_config::parse::<crate::Config>(Vec::<String>::new()).unwrap().tenants)
 }
 
+/// Returns a member before its first round. The receivers have first started at a minute.
+fn starting(minute: i64) -> Deliveries {
+    Deliveries { first_start: (minute * MINUTE).into(), ..deliveries() }
+}
+
 fn add(head: &Head, metric: &str, times: impl IntoIterator<Item = i64>, value: f64) -> Sampled {
     add_of_job(head, [metric, "node"], times, value)
 }
@@ -251,7 +256,7 @@ async fn restart(old: Deliveries, now: i64) -> Deliveries {
         member.late.sync(&bucket, now).await.unwrap();
     }
     assert!(old.late.is_stored() && new.late.is_stored());
-    new
+    Deliveries { first_start: old.first_start, ..new }
 }
 
 #[tokio::test]
@@ -1029,7 +1034,7 @@ fn the_series_of_a_silent_agent_may_have_their_own_cluster() {
 fn the_backlog_of_one_of_many_agents_is_late_for_a_member_with_some_slots() {
     for first in [0, 25] {
         let head = Head::new(0);
-        let deliveries = deliveries();
+        let deliveries = starting(0);
         let half = Slots::owned_by("one", ["two"], 1);
         let scrape = |node: usize, until: i64| {
             for job in 0..10 {

@@ -6,10 +6,8 @@
 use super::targets::Key;
 use super::times::{MIN_PAUSE, QUEUE_SPREAD};
 use farview_storeapi::SenderInfo;
+use farview_storeapi::lateness::EXPECTED_FOR;
 use std::collections::BTreeMap;
-
-/// Time for which query services expect a silent sender, in ms.
-const EXPECTED_FOR: i64 = 36 * 3_600_000;
 
 /// Times are in ms.
 #[derive(Default)]

@@ -21,7 +21,7 @@ const CAUGHT_UP_AT: i64 = 15_000;
 /// A delay is unusual if it exceeds the shortest one of the last minutes by this time, in ms.
 const UNUSUAL_BY: i64 = 10_000;
 /// Time after which a silent sender is forgotten, in ms. By default, rulers make up missed evaluations for this time.
-const EXPECTED_FOR: i64 = 36 * 3_600_000;
+pub const EXPECTED_FOR: i64 = 36 * 3_600_000;
 /// Maximum time by which the last scrape of a sender can turn out to be earlier, in ms.
 const MAX_CORRECTION: i64 = 3 * 60_000;
 /// Maximum time from the announcement of samples by a receiver until queries get them, in ms.

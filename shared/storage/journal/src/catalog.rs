@@ -292,6 +292,10 @@ impl Catalog {
         self.first.get().map(Entry::origin).unwrap_or_default()
     }
 
+    pub(crate) fn created(&self) -> Option<i64> {
+        self.first.get().map(|first| first.time)
+    }
+
     /// Returns whether the bucket may have blocks for the window of a cut from the time before a restore.
     pub(crate) fn may_repeat(&self, cut: &Cut) -> bool {
         self.first.get().and_then(|first| first.restored) >= Some(cut.window)

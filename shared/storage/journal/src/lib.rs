@@ -20,6 +20,7 @@ mod error;
 mod eviction;
 mod grpc;
 mod journal;
+mod last_segments;
 mod merged;
 mod metrics;
 mod opening;

@@ -18,7 +18,7 @@ const ANNOUNCEMENT_AGE: Duration = Duration::from_secs(15);
 
 pub(crate) struct Opening {
     /// The start of the member, in ms.
-    since: i64,
+    pub(crate) since: i64,
     /// The error of the last attempt.
     error: Mutex<String>,
     /// The newest cut with samples that are not stored; 0 if there is none.
@@ -54,6 +54,11 @@ impl Journal {
     /// Returns whether [`Self::open`] has succeeded.
     pub fn is_open(&self) -> bool {
         !self.catalog.id().is_empty()
+    }
+
+    /// Returns the time at which the journal was created, in ms, if it is open.
+    pub fn created(&self) -> Option<i64> {
+        self.catalog.created()
     }
 
     /// Like [`Self::is_open`], for an announcement. One without the journal lacks the slots, and the blocks that were taken over from Thanos.

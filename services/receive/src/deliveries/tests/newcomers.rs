@@ -9,7 +9,7 @@ fn running(head: &Head) -> Deliveries {
 }
 
 fn started_at(head: &Head, minute: i64) -> Deliveries {
-    let deliveries = deliveries();
+    let deliveries = starting(minute);
     announced(&deliveries, head, minute * MINUTE);
     deliveries
 }
@@ -49,10 +49,10 @@ fn the_backlog_of_a_new_sender_is_late_but_a_pause_or_its_usual_delay_is_none() 
 fn scrapes_from_before_the_first_start_are_history() {
     for is_starting in [false, true] {
         let head = Head::new(0);
-        let deliveries = if is_starting { deliveries() } else { started_at(&head, 10) };
+        let deliveries = if is_starting { starting(10) } else { started_at(&head, 10) };
         for part in [0..=2, 3..=6, 7..=10] {
             let times = TimeRange::new(part.start() * MINUTE, part.end() * MINUTE);
-            deliveries.note_early(&[Sampled { times, ..add(&head, "up", minutes(part), 1.0) }]);
+            deliveries.note_early_scrapes(&[Sampled { times, ..add(&head, "up", minutes(part), 1.0) }], 10 * MINUTE);
             announced(&deliveries, &head, 10 * MINUTE);
         }
         assert!(late_minutes(&deliveries).is_empty(), "{is_starting}");
@@ -64,7 +64,7 @@ fn a_member_that_starts_or_gets_slots_during_the_cut_finds_the_backlog() {
     let half = Slots::owned_by("one", ["two"], 1);
     for earlier in [Slots::default(), half] {
         let head = Head::new(0);
-        let deliveries = deliveries();
+        let deliveries = starting(0);
         let scrape = |until: i64| {
             for job in 0..10 {
                 add_of_job(&head, ["up", &job.to_string()], quarters(0..=until), 1.0);
@@ -83,10 +83,11 @@ fn a_member_that_starts_or_gets_slots_during_the_cut_finds_the_backlog() {
 fn a_backlog_that_arrives_before_the_first_round_is_late() {
     for minute in [8, 20] {
         let head = Head::new(0);
-        let deliveries = deliveries();
+        let deliveries = starting(0);
         add(&head, "up", minutes(0..=2), 1.0);
         let times = TimeRange::new(3 * MINUTE, minute * MINUTE);
-        deliveries.note_early(&[Sampled { times, ..add(&head, "up", minutes(3..=minute), 1.0) }]);
+        let up = Sampled { times, ..add(&head, "up", minutes(3..=minute), 1.0) };
+        deliveries.note_early_scrapes(&[up], minute * MINUTE);
         announced(&deliveries, &head, minute * MINUTE);
         assert_eq!(late_minutes(&deliveries), [[2, minute]]);
     }
@@ -166,7 +167,7 @@ fn a_slow_import_causes_no_warning() {
     // The member may have got further slots after the first request.
     for earlier in [Slots::ALL, Slots::owned_by("one", ["two"], 1)] {
         let head = Head::new(0);
-        let deliveries = deliveries();
+        let deliveries = starting(0);
         deliveries.round(&head, earlier, 0);
         for (delivered, minute) in [(0, 5), (1, 8), (5, 9)] {
             add(&head, "up", quarters(0..=delivered), 1.0);
@@ -198,8 +199,12 @@ async fn a_backlog_that_a_member_has_accepted_just_before_its_end_is_late() {
             add(&head, "up", minutes(0..=minute.min(2)), 1.0);
             announced(&deliveries, &head, minute * MINUTE);
         }
-        add(&head, "up", minutes(resumed..=8), 1.0);
+        let segment = Head::new(0);
+        for head in [&head, &segment] {
+            add(head, "up", minutes(resumed.max(3)..=8), 1.0);
+        }
         let deliveries = restart(deliveries, 8 * MINUTE).await;
+        deliveries.unseen.lock().add_segment(&segment, 8 * MINUTE);
         announced(&deliveries, &head, 8 * MINUTE);
         assert_eq!(late_minutes(&deliveries), expected, "{resumed}");
     }
@@ -238,7 +243,7 @@ fn the_backlog_of_one_queue_is_late() {
 #[test]
 fn a_sender_that_is_always_late_is_reported_only_at_first_and_causes_no_warning() {
     let head = Head::new(0);
-    let deliveries = deliveries();
+    let deliveries = starting(0);
     for minute in 2..10 {
         add(&head, "up", quarters(0..=minute), 1.0);
         assert_eq!(announced(&deliveries, &head, (minute + 2) * MINUTE).unwrap().backlog_after, None);
@@ -309,11 +314,11 @@ fn a_slow_first_backlog_is_reported_until_its_end() {
 fn a_cut_is_late_also_if_it_is_shorter_than_the_history_before_it() {
     let head = Head::new(0);
     let deliveries = started_at(&head, 10);
-    for (delivered, time) in [(10, 10), (13, 13), (14, 14)] {
+    for (delivered, time) in [(10, 10), (13, 13)] {
         add(&head, "up", quarters(0..=delivered), 1.0);
         announced(&deliveries, &head, time * MINUTE);
     }
-    assert_eq!(late_minutes(&deliveries), [[10, 14]]);
+    assert_eq!(late_minutes(&deliveries), [[10, 13]]);
 }
 
 #[test]
@@ -450,4 +455,62 @@ fn a_target_whose_fast_clock_is_corrected_is_not_new() {
         announced(&deliveries, &head, minute * MINUTE);
     }
     assert!(late_minutes(&deliveries).is_empty());
+}
+
+/// Lets a steady sender deliver up to a minute. Then some targets deliver their scrapes up to the minute 40, and the member stops at once.
+/// Returns the next member and its series, with the last segment.
+fn stopped_after(steady_until: i64, last_request: &[([&str; 3], i64)]) -> (Deliveries, Head, Head) {
+    let head = Head::new(0);
+    let segment = Head::new(0);
+    add_target(&head, ["a", "node", "old"], minutes(0..=steady_until), 1.0);
+    add_target(&head, ["a", "node", "moved"], minutes(0..=19), 1.0);
+    add_target(&head, ["a", "node", "moved"], minutes(20..=20), f64::from_bits(STALE_NAN_BITS));
+    for (target, first) in last_request {
+        for head in [&head, &segment] {
+            add_target(head, *target, minutes(*first..=40), 1.0);
+        }
+    }
+    (starting(0), head, segment)
+}
+
+#[test]
+fn a_first_delivery_in_the_last_segment_is_late_unless_rules_have_waited_or_a_replica_has_answered() {
+    let new = (["a", "node", "new"], 30);
+    for (steady_until, last_request, expected) in [
+        (40, vec![new], vec![[29, 41]]),
+        (40, vec![(["a", "node", "moved"], 30)], vec![[20, 41]]),
+        (40, vec![(["a", "node", "new"], 40)], vec![]),
+        (40, vec![(["b", "node", "old"], 30)], vec![]),
+        (29, vec![new], vec![]),
+        (25, vec![(["a", "node", "old"], 26), new], vec![]),
+    ] {
+        let (deliveries, head, segment) = stopped_after(steady_until, &last_request);
+        announced(&deliveries, &head, 41 * MINUTE);
+        deliveries.unseen.lock().add_segment(&segment, 40 * MINUTE);
+        announced(&deliveries, &head, 41 * MINUTE);
+        assert_eq!(late_minutes(&deliveries), expected, "{steady_until} {last_request:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_backlog_in_the_last_segment_is_reported_by_only_one_start() {
+    let (mut deliveries, head, segment) = stopped_after(40, &[(["a", "node", "new"], 30)]);
+    for minute in [41, 50] {
+        deliveries = restart(deliveries, minute * MINUTE).await;
+        deliveries.unseen.lock().add_segment(&segment, 40 * MINUTE);
+        announced(&deliveries, &head, minute * MINUTE);
+    }
+    assert_eq!(late_minutes(&deliveries), [[29, 41]]);
+}
+
+#[test]
+fn the_first_delivery_of_a_new_agent_during_a_start_is_late() {
+    let (deliveries, head, _) = stopped_after(40, &[]);
+    let labels = Labels::from_pairs([(METRIC_NAME, "up"), ("cluster", "west"), ("instance", "new"), ("job", "node")]);
+    let times = TimeRange::new(30 * MINUTE, 41 * MINUTE);
+    let request = [Sampled { times, ..add_labels(&head, "a", &labels, minutes(30..=41), 1.0) }];
+    deliveries.note_early(&request);
+    deliveries.note_early_scrapes(&request, 41 * MINUTE);
+    announced(&deliveries, &head, 41 * MINUTE);
+    assert_eq!(late_minutes(&deliveries), [[29, 41]]);
 }
