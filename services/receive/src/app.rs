@@ -193,7 +193,8 @@ async fn store_findings(receiver: Arc<Receiver>, folder: Bucket) {
         }
         match results.into_iter().find_map(Result::err) {
             // The journal reports that its bucket fails.
-            Some(error) => tracing::debug!(%error, "cannot read or write the findings of the receivers, retrying"),
+            Some(_) if journal.has_trouble() => {}
+            Some(error) => tracing::warn!(%error, "cannot read or write the findings of the receivers, retrying"),
             None => read_for = Some(slots),
         }
         if needs_last_segments && read_for.is_some_and(|slots| !slots.is_empty()) {

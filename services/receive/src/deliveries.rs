@@ -50,11 +50,12 @@ use parking_lot::Mutex;
 use silences::Silence;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
+use std::time::Duration;
 use stopped::Stopped;
 use targets::{Key, ScrapeSeries, Target, Targets};
 use times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
 use twins::{AwaitedTwin, Twins};
-use unseen::{EXAMINED_WITHIN, Unseen, UnseenScrape};
+use unseen::Unseen;
 use waits::Waits;
 
 /// A sender has caught up if its samples are at most this much older than they were before the refusal, in ms.
@@ -229,7 +230,7 @@ impl Deliveries {
         if self.is_starting() {
             let mut unseen = self.unseen.lock();
             for Sampled { external, key, times } in series {
-                unseen.add(external, record::id(key), UnseenScrape { time: times.mint, arrived });
+                unseen.add(external, record::id(key), times.mint, arrived);
             }
         }
     }
@@ -238,7 +239,9 @@ impl Deliveries {
     pub(crate) async fn read_last_segments(&self, journal: &Journal) -> Result<(), JournalError> {
         // A round must get all of them together.
         let mut found = Unseen::default();
-        journal.examine_last_segments(EXAMINED_WITHIN, |segment, created| found.add_segment(segment, created)).await?;
+        let history_until = journal.created().unwrap_or(i64::MIN);
+        let add = |segment: &Head, created| found.add_segment(segment, history_until, created);
+        journal.examine_last_segments(Duration::from_millis(QUEUE_SPREAD.unsigned_abs()), add).await?;
         self.unseen.lock().extend(found);
         Ok(())
     }

@@ -22,7 +22,7 @@ use super::progress::{Arrival, Progress};
 use super::rhythm::{STEADY_AFTER, interval_of, tolerance};
 use super::targets::Target;
 use super::times::{MIN_PAUSE, QUEUE_SPREAD};
-use super::unseen::{Unseen, UnseenScrape};
+use super::unseen::{Unseen, UnseenScrapes};
 use farview_head::Stream;
 use farview_model::{Slots, TimeRange};
 use std::cell::LazyCell;
@@ -107,24 +107,24 @@ impl Newcomers {
         let all = sender.targets.iter().flat_map(series_of);
         let loaded = all.filter(|(key, _)| self.progress(*key).is_some_and(|progress| progress.is_loaded));
         let mut found = Vec::from_iter(loaded.filter_map(|(key, series)| Some((key, series, unseen.of(&series)?))));
-        let oldest = found.iter().map(|(.., scrape)| scrape.time).min()?;
+        let oldest = found.iter().map(|(.., scrapes)| scrapes.oldest).min()?;
         // The unseen scrapes may have made the sender steady.
         let steady = sender.targets.iter().filter(|target| oldest - target.first() >= STEADY_AFTER);
         let last_of_steady = steady.map(Target::last).max().filter(|_| sender.is_steady);
-        let is_continued = |(_, series, scrape): &mut (_, Target<'_>, UnseenScrape)| {
-            last_of_steady.is_some() && series.was_running_before(scrape.time)
+        let is_continued = |(_, series, scrapes): &mut (_, Target<'_>, UnseenScrapes)| {
+            last_of_steady.is_some() && series.was_running_before(scrapes.oldest)
         };
-        let continued = Vec::from_iter(found.extract_if(.., is_continued).map(|(.., scrape)| scrape));
-        found.retain(|(_, series, scrape)| {
-            let is_reported = |times: &TimeRange| times.contains(scrape.time) && times.maxt >= scrape.arrived;
-            scrape.arrived - scrape.time >= tolerance(interval_of(series)) && !reported.iter().any(is_reported)
+        let continued = Vec::from_iter(found.extract_if(.., is_continued).map(|(.., scrapes)| scrapes));
+        found.retain(|(_, series, scrapes)| {
+            let is_reported = |times: &TimeRange| times.contains(scrapes.oldest) && times.maxt >= scrapes.last_arrival;
+            scrapes.longest_delay >= tolerance(interval_of(series)) && !reported.iter().any(is_reported)
         });
         // If the other targets of a steady sender were late too, rules have waited for it.
-        let arrived = found.iter().map(|(.., scrape)| scrape.arrived).min()?;
+        let arrived = found.iter().map(|(.., scrapes)| scrapes.last_arrival).min()?;
         let with_them =
-            continued.iter().filter(|scrape| scrape.arrived > arrived - MIN_PAUSE).map(|scrape| scrape.time);
+            continued.iter().filter(|scrapes| scrapes.last_arrival > arrived - MIN_PAUSE).map(|scrapes| scrapes.oldest);
         sender.awaited_since = with_them.chain(last_of_steady).chain(sender.awaited_since).min();
-        let rewound = found.iter().map(|(key, series, scrape)| (*key, Progress::loaded(series, scrape.time - 1)));
+        let rewound = found.iter().map(|(key, series, scrapes)| (*key, Progress::loaded(series, scrapes.oldest - 1)));
         self.series.extend(rewound.map(|(key, progress)| (key, (progress, self.round))));
         self.read_scrapes(sender, now).backlog_after
     }
@@ -144,6 +144,9 @@ impl Newcomers {
                 let all = counterparts.streams().map(Stream::external);
                 let running = Vec::from_iter(all.filter(|other| *other != own.stream.external()));
                 let first = self.first_unanswered(&own, others, &late);
+                if first.is_none() {
+                    progress.note_answered(&late);
+                }
                 if let Some(first) = first.filter(|_| counterparts.is_comparable(&own, others, &running, self.slots)) {
                     progress.note_late(first, unawaited_until);
                 }

@@ -45,6 +45,8 @@ pub(super) struct Progress {
     tolerance: i64,
     /// Late scrapes that are not reported yet, because the target may always be so late.
     unreported: Option<LateScrapes>,
+    /// The times of the late scrapes for which a replica has answered. That one may turn out to have been [late too](super::unseen).
+    answered: TimeRange,
     /// The time at which scrapes were last reported that were later than the tolerance allows.
     reported: Option<i64>,
 }
@@ -60,6 +62,7 @@ impl Progress {
             last_delay: 0,
             tolerance: QUEUE_SPREAD,
             unreported: None,
+            answered: TimeRange::EMPTY,
             reported: None,
         }
     }
@@ -137,6 +140,11 @@ impl Progress {
         self.unreported = Some(LateScrapes { after: known.after.min(new.after), delay: known.delay.max(new.delay) });
     }
 
+    /// Records late scrapes that a replica had delivered before.
+    pub(super) fn note_answered(&mut self, scrapes: &[Arrival]) {
+        self.answered = scrapes.iter().fold(self.answered, |all, one| all.union(TimeRange::new(one.time, one.time)));
+    }
+
     /// Returns the time before the late scrapes, unless the target is known to be always so late.
     pub(super) fn take_backlog(&mut self, now: i64) -> Option<i64> {
         let tolerance = if self.reported.is_some() { MIN_PAUSE } else { self.tolerance };
@@ -159,8 +167,8 @@ impl Progress {
         }
     }
 
-    /// Returns whether it is known to lack the scrapes of some times.
+    /// Returns whether it is known to lack the scrapes of some times, or to have left one of them to a replica.
     pub(super) fn lacks(&self, times: TimeRange) -> bool {
-        self.gaps.iter().any(|gap| gap.intersect(times) == times)
+        self.answered.overlaps(times) || self.gaps.iter().any(|gap| gap.intersect(times) == times)
     }
 }

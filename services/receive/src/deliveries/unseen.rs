@@ -10,50 +10,61 @@ use farview_head::Head;
 use farview_head::record::SeriesId;
 use farview_model::{Labels, Slots};
 use std::collections::HashMap;
-use std::time::Duration;
 
-/// Time within which a running member has examined a request, and has stored its findings.
-pub(super) const EXAMINED_WITHIN: Duration = Duration::from_secs(10);
 /// Maximum number of series.
 const MAX_SERIES: usize = 500_000;
 
-/// The oldest unseen scrape of a series. Times are in ms.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct UnseenScrape {
-    pub(super) time: i64,
-    pub(super) arrived: i64,
+/// The unseen scrapes of a series. Times are in ms.
+#[derive(Clone, Copy)]
+pub(super) struct UnseenScrapes {
+    pub(super) oldest: i64,
+    pub(super) last_arrival: i64,
+    pub(super) longest_delay: i64,
+}
+
+impl UnseenScrapes {
+    fn union(self, other: Self) -> Self {
+        Self {
+            oldest: self.oldest.min(other.oldest),
+            last_arrival: self.last_arrival.max(other.last_arrival),
+            longest_delay: self.longest_delay.max(other.longest_delay),
+        }
+    }
 }
 
 /// By the hash of the external labels, and the series.
 #[derive(Default)]
-pub(super) struct Unseen(HashMap<(u64, SeriesId), UnseenScrape>);
+pub(super) struct Unseen(HashMap<(u64, SeriesId), UnseenScrapes>);
 
 impl Unseen {
-    pub(super) fn add(&mut self, external: &Labels, series: SeriesId, scrape: UnseenScrape) {
-        if scrape.arrived - scrape.time >= QUEUE_SPREAD {
-            self.insert((external.hash64(), series), scrape);
+    /// Adds the scrapes of a series from the time `oldest` on, unless they were on time. Times are in ms.
+    pub(super) fn add(&mut self, external: &Labels, series: SeriesId, oldest: i64, arrived: i64) {
+        let scrapes = UnseenScrapes { oldest, last_arrival: arrived, longest_delay: arrived - oldest };
+        if scrapes.longest_delay >= QUEUE_SPREAD {
+            self.insert((external.hash64(), series), scrapes);
         }
     }
 
-    /// Adds the scrapes of a segment that was created at a time, in ms.
-    pub(super) fn add_segment(&mut self, segment: &Head, arrived: i64) {
+    /// Adds the scrapes of a segment that was created at the time `arrived`, except for the history. Times are in ms.
+    pub(super) fn add_segment(&mut self, segment: &Head, history_until: i64, arrived: i64) {
         for stream in segment.streams() {
             let found = ScrapeSeries::select(&stream, Slots::ALL);
-            for series in found.targets(arrived).flat_map(|target| target.in_each_series()).flatten() {
-                self.add(stream.external(), series.series.id(), UnseenScrape { time: series.first(), arrived });
+            let all = found.targets(arrived).flat_map(|target| target.in_each_series()).flatten();
+            for series in all.filter(|series| series.last() >= history_until) {
+                self.add(stream.external(), series.series.id(), series.first().max(history_until), arrived);
             }
         }
     }
 
     pub(super) fn extend(&mut self, other: Self) {
-        for (key, scrape) in other.0 {
-            self.insert(key, scrape);
+        for (key, scrapes) in other.0 {
+            self.insert(key, scrapes);
         }
     }
 
-    fn insert(&mut self, key: (u64, SeriesId), scrape: UnseenScrape) {
+    fn insert(&mut self, key: (u64, SeriesId), scrapes: UnseenScrapes) {
         if self.0.len() < MAX_SERIES {
-            self.0.entry(key).and_modify(|known| *known = scrape.min(*known)).or_insert(scrape);
+            self.0.entry(key).and_modify(|known| *known = known.union(scrapes)).or_insert(scrapes);
         }
     }
 
@@ -61,8 +72,8 @@ impl Unseen {
         self.0.is_empty()
     }
 
-    /// Returns that of a target, as [one of its series](Target::in_each_series) shows it.
-    pub(super) fn of(&self, series: &Target<'_>) -> Option<UnseenScrape> {
+    /// Returns those of a target, as [one of its series](Target::in_each_series) shows it.
+    pub(super) fn of(&self, series: &Target<'_>) -> Option<UnseenScrapes> {
         self.0.get(&(series.stream.external().hash64(), series.series.id())).copied()
     }
 }

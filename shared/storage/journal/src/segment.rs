@@ -77,6 +77,12 @@ pub(crate) fn decode(object: &[u8]) -> Result<Segment, &'static str> {
     }
 }
 
+/// Returns the time of the first sample of a segment, in ms, without decompressing it.
+pub(crate) fn first_time(object: &[u8]) -> Option<i64> {
+    // The ID and the number of samples are before it.
+    checked(object).ok()?.strip_prefix(&[RECORDS])?.get(24..)?.try_get_i64_le().ok()
+}
+
 pub(crate) fn decode_snapshot(object: &[u8]) -> Result<Export, &'static str> {
     let mut rest = checked(object)?.strip_prefix(&[SNAPSHOT]).ok_or("it is not a snapshot")?;
     if rest.try_get_u32_le().ok() != Some(Slots::COUNT.into()) {

@@ -204,7 +204,7 @@ async fn a_backlog_that_a_member_has_accepted_just_before_its_end_is_late() {
             add(head, "up", minutes(resumed.max(3)..=8), 1.0);
         }
         let deliveries = restart(deliveries, 8 * MINUTE).await;
-        deliveries.unseen.lock().add_segment(&segment, 8 * MINUTE);
+        deliveries.unseen.lock().add_segment(&segment, 0, 8 * MINUTE);
         announced(&deliveries, &head, 8 * MINUTE);
         assert_eq!(late_minutes(&deliveries), expected, "{resumed}");
     }
@@ -486,7 +486,7 @@ fn a_first_delivery_in_the_last_segment_is_late_unless_rules_have_waited_or_a_re
     ] {
         let (deliveries, head, segment) = stopped_after(steady_until, &last_request);
         announced(&deliveries, &head, 41 * MINUTE);
-        deliveries.unseen.lock().add_segment(&segment, 40 * MINUTE);
+        deliveries.unseen.lock().add_segment(&segment, 0, 40 * MINUTE);
         announced(&deliveries, &head, 41 * MINUTE);
         assert_eq!(late_minutes(&deliveries), expected, "{steady_until} {last_request:?}");
     }
@@ -497,7 +497,7 @@ async fn a_backlog_in_the_last_segment_is_reported_by_only_one_start() {
     let (mut deliveries, head, segment) = stopped_after(40, &[(["a", "node", "new"], 30)]);
     for minute in [41, 50] {
         deliveries = restart(deliveries, minute * MINUTE).await;
-        deliveries.unseen.lock().add_segment(&segment, 40 * MINUTE);
+        deliveries.unseen.lock().add_segment(&segment, 0, 40 * MINUTE);
         announced(&deliveries, &head, minute * MINUTE);
     }
     assert_eq!(late_minutes(&deliveries), [[29, 41]]);
@@ -513,4 +513,37 @@ fn the_first_delivery_of_a_new_agent_during_a_start_is_late() {
     deliveries.note_early_scrapes(&request, 41 * MINUTE);
     announced(&deliveries, &head, 41 * MINUTE);
     assert_eq!(late_minutes(&deliveries), [[29, 41]]);
+}
+
+#[test]
+fn a_reported_backlog_in_the_last_segments_does_not_hide_a_later_one() {
+    let head = Head::new(0);
+    let deliveries = starting(0);
+    add(&head, "up", [0], 1.0);
+    let sender = SenderInfo { late_backlogs: vec![TimeRange::new(0, 3 * MINUTE)], ..first_sender(&head, 0) };
+    deliveries.late.adopt(&sender, 3 * MINUTE);
+    for scrapes in [1..=3, 4..=6] {
+        let segment = Head::new(0);
+        add(&head, "up", minutes(scrapes.clone()), 1.0);
+        add(&segment, "up", minutes(scrapes.clone()), 1.0);
+        deliveries.unseen.lock().add_segment(&segment, 0, scrapes.end() * MINUTE);
+    }
+    announced(&deliveries, &head, 7 * MINUTE);
+    assert_eq!(late_minutes(&deliveries), [[0, 7]]);
+}
+
+#[test]
+fn two_replicas_do_not_answer_for_each_other_across_a_crash() {
+    let head = Head::new(0);
+    let segment = Head::new(0);
+    let deliveries = starting(0);
+    for head in [&head, &segment] {
+        add_target(head, ["a", "node", "both"], quarters(2..=8), 1.0);
+    }
+    announced(&deliveries, &head, 8 * MINUTE);
+    add_target(&head, ["b", "node", "both"], quarters(2..=8), 1.0);
+    announced(&deliveries, &head, 8 * MINUTE);
+    deliveries.unseen.lock().add_segment(&segment, 0, 8 * MINUTE);
+    announced(&deliveries, &head, 8 * MINUTE);
+    assert_eq!(late_minutes(&deliveries), [[1, 8]]);
 }
