@@ -197,6 +197,27 @@ fn memory_reservations_are_always_released() {
 }
 
 #[test]
+fn label_values_that_functions_build_are_limited_and_reserved() {
+    let join = |inner: String| format!("label_join({inner}, 'a', ''{})", ", 'a'".repeat(16));
+    let replace = |inner: String| format!("label_replace({inner}, 'a', '{}', 'a', '(.*)')", "$1".repeat(16));
+    let storage = many();
+    for grow in [&join as &dyn Fn(String) -> String, &replace] {
+        let nested = |series: &str, levels: usize| {
+            (0..levels).fold(format!("label_replace({series}, 'a', 'x', '', '')"), |inner, _| grow(inner))
+        };
+        let largest = instant(&storage, &nested("vector(1)", 5), 0).unwrap();
+        assert_eq!(largest[0].labels.get("a").map(str::len), Some(1 << 20));
+        let error = instant(&storage, &nested("vector(1)", 7), 0).unwrap_err();
+        assert!(error.to_string().contains("more than the limit of 1048576"), "{error}");
+        // The aggregation keeps none of the long values.
+        let query = format!("count({})", nested("even_total", 4));
+        let cx = QueryContext { budget: Budget::root("--query.memory", 4 << 20), ..QueryContext::default() };
+        let error = engine(1).instant(&cx, &storage, &query, 20 * MINUTE).unwrap_err();
+        assert!(error.to_string().contains("--query.memory"), "{error}");
+    }
+}
+
+#[test]
 fn aggregation_memory_does_not_grow_with_the_number_of_series() {
     let peak = |series: u64| {
         let mut storage = MemoryStorage::default();

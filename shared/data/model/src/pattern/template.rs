@@ -47,14 +47,19 @@ impl Template {
 
     /// Returns the replacement for a match.
     pub fn expand(&self, found: &regex::Captures<'_>) -> String {
-        let mut out = String::new();
-        for token in &self.0 {
-            match token {
-                Token::Text(text) => out.push_str(text),
-                Token::Group(group) => out.push_str(found.get(*group).map_or("", |group| group.as_str())),
-            }
-        }
-        out
+        self.pieces(found).collect()
+    }
+
+    /// Returns the length of [`Self::expand`] in bytes, without building it.
+    pub fn expanded_len(&self, found: &regex::Captures<'_>) -> usize {
+        self.pieces(found).map(str::len).sum()
+    }
+
+    fn pieces<'a>(&'a self, found: &'a regex::Captures<'_>) -> impl Iterator<Item = &'a str> {
+        self.0.iter().map(|token| match token {
+            Token::Text(text) => text.as_str(),
+            Token::Group(group) => found.get(*group).map_or("", |group| group.as_str()),
+        })
     }
 
     /// Returns whether `text` has all literals in their order, as each replacement does.

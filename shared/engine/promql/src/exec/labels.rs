@@ -12,6 +12,9 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering as AtomicOrdering};
 
+/// Maximum size of a label value that a function builds. Nested calls would otherwise multiply it without an end.
+const MAX_VALUE_BYTES: usize = 1 << 20;
+
 /// Forwards series and returns an error for duplicate label sets. After range functions any duplicate is an error,
 /// otherwise only one with samples at the same step.
 pub(crate) struct Unique<'a> {
@@ -203,15 +206,27 @@ fn any_name(call: &Call, i: usize) -> Result<&str, Error> {
     Ok(std::str::from_utf8(bytes(call, i)?).unwrap_or_default())
 }
 
-/// Applies `relabel` to the labels of every series and joins series that become equal.
-fn relabelled<'a>(op: Op<'a>, to_name: bool, relabel: impl Fn(&Labels) -> Option<Labels> + 'a) -> Op<'a> {
-    barrier(op, move |_, mut columns| {
+/// Reserves the memory for a label value with this many bytes, before it is built.
+type Reserve<'r> = &'r mut dyn FnMut(usize) -> Result<(), Error>;
+
+/// Sets the label `dst` of every series for which `value_of` has a result, and joins series that become equal.
+fn relabelled<'a>(
+    op: Op<'a>,
+    dst: &'a str,
+    value_of: impl Fn(&Labels, Reserve<'_>) -> Result<Option<String>, Error> + 'a,
+) -> Op<'a> {
+    barrier(op, move |run, mut columns| {
+        let mut hold = run.hold(0, 0)?;
+        let mut reserve = |bytes: usize| match bytes > MAX_VALUE_BYTES {
+            true => Err(Error::Execution(format!(
+                "the new value of the label {dst:.100} has {bytes} bytes, more than the limit of {MAX_VALUE_BYTES}"
+            ))),
+            false => hold.grow(run, (dst.len() + bytes) as u64, 0),
+        };
         for column in &mut columns {
-            if let Some(labels) = relabel(&column.labels) {
-                column.labels = labels;
-                if to_name {
-                    column.drop_name = false;
-                }
+            if let Some(value) = value_of(&column.labels, &mut reserve)? {
+                column.labels = LabelsBuilder::new(&column.labels).set(dst, &value).build();
+                column.drop_name &= dst != METRIC_NAME;
             }
         }
         join_equal(columns)
@@ -228,11 +243,10 @@ pub(super) fn replace<'a>(run: &Run<'_>, call: &'a Call, grid: Grid, enclosing: 
     let dst = label_name(call, 1, "destination")?;
     let template = farview_model::pattern::Template::parse(replacement, &regex);
     let op = build(run, &call.args[0], grid, enclosing)?;
-    Ok(relabelled(op, dst == METRIC_NAME, move |labels| {
-        let value = labels.get(src).unwrap_or("");
-        let found = regex.captures(value)?;
-        let replaced = template.expand(&found);
-        Some(LabelsBuilder::new(labels).set(dst, &replaced).build())
+    Ok(relabelled(op, dst, move |labels, reserve| {
+        let Some(found) = regex.captures(labels.get(src).unwrap_or("")) else { return Ok(None) };
+        reserve(template.expanded_len(&found))?;
+        Ok(Some(template.expand(&found)))
     }))
 }
 
@@ -243,9 +257,11 @@ pub(super) fn join<'a>(run: &Run<'_>, call: &'a Call, grid: Grid, enclosing: &En
     let sources = (3..call.args.len()).map(|i| label_name(call, i, "source"));
     let sources: Vec<&str> = sources.collect::<Result<_, _>>()?;
     let op = build(run, &call.args[0], grid, enclosing)?;
-    Ok(relabelled(op, dst == METRIC_NAME, move |labels| {
+    Ok(relabelled(op, dst, move |labels, reserve| {
         let values: Vec<&str> = sources.iter().map(|source| labels.get(source).unwrap_or("")).collect();
-        Some(LabelsBuilder::new(labels).set(dst, &values.join(separator)).build())
+        let separators = separator.len() * values.len().saturating_sub(1);
+        reserve(values.iter().map(|value| value.len()).sum::<usize>() + separators)?;
+        Ok(Some(values.join(separator)))
     }))
 }
 
