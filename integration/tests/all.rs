@@ -183,12 +183,3 @@ async fn address_in_use_is_reported_with_its_flag() {
         assert!(log.contains(&format!("listen on {address}")) && log.contains(flag), "{log}");
     }
 }
-
-/// With huge pages, the allocator would keep twice the memory.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_allocator_turns_huge_pages_off() {
-    let dir = tempfile::tempdir().unwrap();
-    let (all, _) = crate::receive::start_all(dir.path(), &[]).await;
-    let status = std::fs::read_to_string(format!("/proc/{}/status", all.pid().unwrap())).unwrap();
-    assert!(status.contains("THP_enabled:\t0"), "{status}");
-}

@@ -657,3 +657,12 @@ async fn each_receiver_has_all_series_if_each_one_of_thanos_had_them() {
         wait_for_pushes(&query, 1).await;
     }
 }
+
+/// With huge pages, the allocator would keep twice the memory. QEMU ignores that setting, so this is no smoke test.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_allocator_turns_huge_pages_off() {
+    let dir = tempfile::tempdir().unwrap();
+    let (all, _) = start_all(dir.path(), &[]).await;
+    let status = std::fs::read_to_string(format!("/proc/{}/status", all.pid().unwrap())).unwrap();
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
+}
