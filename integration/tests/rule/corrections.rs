@@ -10,6 +10,8 @@ use farview_integration::alerts::{Inbox, Received};
 use farview_integration::process::{Answer, http};
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Starts a ruler in a folder of its own.
 async fn ruler(dir: &Path, (name, label): (&str, &str), rules: &str, query: SocketAddr, inbox: &Inbox) -> Farview {
@@ -393,10 +395,24 @@ async fn results_from_just_before_an_outage_was_known_are_corrected_and_keep_an_
 
 /// Starts a proxy that leaves out the parameters and the headers of responses which only Farview's query service has.
 async fn plain_proxy(query: SocketAddr) -> SocketAddr {
+    proxy_with_warnings(query, Arc::new(|_, _| false)).await
+}
+
+/// Selects a request by its path and its parameters.
+type Selects = Arc<dyn Fn(&str, &[(String, String)]) -> bool + Send + Sync>;
+
+/// Like [`plain_proxy`], but the answers to some requests say that they lack data.
+async fn proxy_with_warnings(query: SocketAddr, lacks_data: Selects) -> SocketAddr {
     let forward = async move |uri: Uri, mut headers: HeaderMap, Form(mut form): Form<Vec<(String, String)>>| {
         form.retain(|(name, _)| !name.starts_with("farview_"));
         headers.remove("content-length");
+        headers.remove("accept-encoding");
         match http().post(format!("http://{query}{}", uri.path())).headers(headers).form(&form).send().await {
+            Ok(response) if response.status().is_success() && lacks_data(uri.path(), &form) => {
+                let mut answer: serde_json::Value = serde_json::from_slice(&response.bytes().await.unwrap()).unwrap();
+                answer["warnings"] = serde_json::json!(["a store does not answer"]);
+                (StatusCode::OK, answer.to_string().into())
+            }
             Ok(response) => (response.status(), response.bytes().await.unwrap_or_default()),
             Err(_) => (StatusCode::BAD_GATEWAY, Default::default()),
         }
@@ -405,6 +421,34 @@ async fn plain_proxy(query: SocketAddr) -> SocketAddr {
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(forward)).await });
     address
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_result_is_corrected_again_if_the_correction_of_its_input_has_lacked_data() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let (receiver, url, end) = cut_off_node(dir).await;
+    let of_query = addresses();
+    let rules = group(
+        "{record: 'instance:failed', expr: 'max by (cluster, instance) (failed or 0 * up)'},
+         {record: failures, expr: 'sum by (cluster) (instance:failed)'}, {alert: Failed, expr: failures > 0}",
+    );
+    // The first correction of the first rule lacks data.
+    let fails = Arc::new(AtomicBool::new(false));
+    let fails_once = Arc::clone(&fails);
+    let is_correction = move |path: &str, form: &[(String, String)]| {
+        let is_of_first = form.iter().any(|(name, value)| name == "query" && value.contains("0 * up"));
+        path.ends_with("query_range") && is_of_first && fails_once.swap(false, Ordering::SeqCst)
+    };
+    let proxy = proxy_with_warnings(of_query.0, Arc::new(is_correction)).await;
+    let own = ruler(dir, ("a", "replica"), &rules, proxy, &inbox).await;
+    let query = query_service(dir, of_query, &[&receiver, &own]).await;
+    deliver_late(&query, &url, end).await;
+    fails.store(true, Ordering::SeqCst);
+    let alert = arrival(&inbox, "Failed", 0, Received::is_firing).await;
+    assert!((5_000..10_000).contains(&(alert.starts_at - 180_000 - end)), "{alert:?}");
+    assert!(!fails.load(Ordering::SeqCst), "no correction has lacked data");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -83,6 +83,12 @@ pub(super) fn unchecked_times(scope: &Scope, number: usize, last: i64) -> Vec<i6
     wanted.into_iter().flat_map(|times| group.schedule.times(times.mint, times.maxt)).collect()
 }
 
+/// Returns a number that changes whenever results that the rule `reader` reads have to be computed again.
+fn rechecks(scope: &Scope, reader: usize) -> u64 {
+    let inputs = recorders(&scope.board.book, reader).into_iter().flat_map(|number| &scope.board.rules[number]);
+    inputs.map(|status| status.lock().corrections.rechecks).sum()
+}
+
 /// Has the results that the rule `reader` reads for these evaluation times computed again.
 pub(super) fn recheck_inputs(scope: &Scope, reader: usize, times: TimeRange) {
     let book = &scope.board.book;
@@ -98,7 +104,7 @@ pub(super) fn recheck_inputs(scope: &Scope, reader: usize, times: TimeRange) {
 /// Corrects the results of some recording rules up to the evaluation time `last`. Returns the data that are missing for this, or `None` if no
 /// query service answers.
 async fn correct_rules(scope: &Scope, numbers: Vec<usize>, last: i64) -> Option<Vec<MissingInput>> {
-    let mut missing_inputs = Vec::new();
+    let mut lacked: Vec<(usize, MissingInput)> = Vec::new();
     for number in numbers.into_iter().filter(|number| !unchecked_times(scope, *number, last).is_empty()) {
         let entry = &scope.board.book.rules[number];
         let Some(status) = &scope.board.rules[number] else { continue };
@@ -109,15 +115,22 @@ async fn correct_rules(scope: &Scope, numbers: Vec<usize>, last: i64) -> Option<
         run.number = number;
         run.status = Arc::clone(status);
         let times = unchecked_times(scope, number, last);
+        let inputs = recorders(&scope.board.book, number);
+        let mut of_inputs = Vec::new();
+        for (input, missing) in &lacked {
+            if inputs.contains(input) && !of_inputs.contains(missing) {
+                of_inputs.push(missing.clone());
+            }
+        }
         let scope = scope.of_group(entry.group);
         // The caller waits only for a part of its interval, which a slow query would never fit into.
         let task = tokio::spawn(async move {
             let _turn = turn;
-            run.correct(&scope, &times).await
+            run.correct(&scope, &times, of_inputs).await
         });
-        missing_inputs.extend(task.await.ok().flatten()?);
+        lacked.extend(task.await.ok().flatten()?.into_iter().map(|missing| (number, missing)));
     }
-    Some(missing_inputs)
+    Some(lacked.into_iter().map(|(_, missing)| missing).collect())
 }
 
 /// Like [`correct_rules`], for the rules that the rule `reader` reads.
@@ -238,11 +251,14 @@ impl RuleRun {
             let mut all = recorders(&scope.board.book, reader).into_iter();
             all.any(|number| !unchecked_times(scope, number, last).is_empty())
         };
+        let before = rechecks(scope, reader);
         if !is_due() {
             let result = read().await;
-            // After a start, only the answer tells of a backlog.
-            if !is_due() {
-                return (result, uncorrected().collect());
+            // A backlog that is no longer arriving is due.
+            let missing = uncorrected().collect();
+            // After a start, only the answer tells of a backlog. Another reader may have made the corrections during the query.
+            if !is_due() && rechecks(scope, reader) == before {
+                return (result, missing);
             }
         }
         let missing = timeout(scope.time_for_second_query(), Box::pin(correct_inputs(scope, reader, last))).await;
@@ -253,14 +269,19 @@ impl RuleRun {
         (read().await, missing)
     }
 
-    /// Corrects the results of a recording rule for these times. Returns the same as [`correct_rules`].
-    async fn correct(&mut self, scope: &Scope, mut times: &[i64]) -> Option<Vec<MissingInput>> {
+    /// Corrects the results of a recording rule for these times. Returns the same as [`correct_rules`]. `missing_inputs` has the data that the
+    /// corrections of its inputs have lacked. With these, the times stay unchecked.
+    async fn correct(
+        &mut self,
+        scope: &Scope,
+        mut times: &[i64],
+        mut missing_inputs: Vec<MissingInput>,
+    ) -> Option<Vec<MissingInput>> {
         let waiting = self.status.lock().corrections.waiting.clone();
         let delay = waiting.as_ref().map_or(RETRY_DELAYS.0, |last| doubled(last.delay, RETRY_DELAYS.1));
         if let Some(last) = waiting.filter(|last| last.since + last.delay > now()) {
             return Some(last.missing_inputs);
         }
-        let mut missing_inputs = Vec::new();
         let mut expected = self.status.lock().corrections.unchecked;
         while !times.is_empty() {
             let count = {

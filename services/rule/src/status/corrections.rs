@@ -32,6 +32,8 @@ pub(crate) struct Corrections {
     pub(crate) early_seen: usize,
     /// The times whose stored results may lack a backlog, and have not been computed again.
     pub(crate) unchecked: Option<TimeRange>,
+    /// Number of calls of [`Self::add_unchecked`].
+    pub(crate) rechecks: u64,
     /// Number of attempts in a row that were interrupted. Each one halves the number of times that are computed at once.
     pub(crate) interruptions: u32,
     pub(crate) waiting: Option<Waiting>,
@@ -85,6 +87,7 @@ impl Corrections {
     }
 
     pub(crate) fn add_unchecked(&mut self, times: TimeRange) {
+        self.rechecks += 1;
         self.unchecked = Some(self.unchecked.map_or(times, |known| known.union(times)));
     }
 
