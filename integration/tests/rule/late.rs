@@ -1,15 +1,17 @@
 //! Tests which alerts are sent late, with a query service whose outage lasts for exact evaluation times.
 
-use super::bucket::{push_zeros, ruler_over, silent_cluster};
+use super::bucket::{empty_bucket, push_zeros, ruler_over, silent_cluster};
 use super::{addresses, arrival, now, rule_arguments, start};
 use axum::{Form, Json};
 use farview_integration::Farview;
 use farview_integration::alerts::{Inbox, Received};
 use farview_integration::process::Answer;
+use farview_testkit::s3::Fault;
 use farview_testkit::until;
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 /// The seconds of the outage. They count from the first evaluation.
 const OUTAGE: std::ops::Range<i64> = 3..15;
@@ -135,6 +137,26 @@ async fn results_that_may_lack_a_late_backlog_have_an_info_also_from_the_cache_a
     assert!(has_info(&all, "hourly").await, "the results of a removed rule keep it");
     assert!(has_info(&all, "hourly offset -50m").await, "for as long as the range of that rule");
     assert!(!has_info(&all, "cluster:up offset -50m").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_answer_looks_complete_before_a_receiver_has_read_the_late_backlogs() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let server = empty_bucket(dir).await;
+    let flags = ["--no-farview.compaction", &format!("--objstore.config={}", server.yaml("bucket"))];
+    let (mut all, url) = crate::receive::start_all(dir, &flags).await;
+    let began = now();
+    push_zeros(&url, &[("cluster:up", "west")], vec![began]).await;
+    all.kill().await.unwrap();
+    let stored = json!({"west@1": {"labels": {"cluster": "west"}, "late": [[began - 60_000, began]]}});
+    std::fs::write(dir.join("bucket/farview/journal/receive/late-backlogs.json"), stored.to_string()).unwrap();
+    server.inject(|_, path| path.contains("late-backlogs.json").then_some(Fault::Delay(Duration::from_secs(8))));
+    all.restart().unwrap();
+    all.ready().await.unwrap();
+    let has_result = |answer: &Answer| answer.warnings().is_empty() && !answer.vector().is_empty();
+    let answer = all.until("cluster:up", &[], "the result", has_result).await.unwrap();
+    assert!(answer.infos().concat().contains("has delivered a backlog"), "{answer:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -478,13 +478,20 @@ impl Endpoints {
         all
     }
 
-    /// Returns the endpoints, and a ledger that has seen the same stores. A store can tell of missing data.
+    /// Returns the endpoints, and a ledger that has seen the same stores and the same announcements of receivers. A store can tell of missing
+    /// data, and a receiver announces its late senders together with its slots.
     fn ledger_and_endpoints(&self) -> (RwLockReadGuard<'_, Ledger>, Vec<Endpoint>) {
         // The endpoints are read under the lock. Otherwise, the ledger could expect one that is newer than the list.
         let ledger = self.ledger.read();
         let all = self.all();
-        let is_store = |one: &&Endpoint| one.live.as_ref().is_some_and(|live| live.identity.role() == Role::Store);
-        if all.iter().filter(is_store).all(|store| ledger.is_present(&store.address)) {
+        let is_known = |one: &Endpoint| match one.live.as_ref().map(|live| &live.identity) {
+            Some(info) if info.role() == Role::Store => ledger.announcement(&one.address).is_some(),
+            Some(info) if info.role() == Role::Receive && !info.has_handed_over() => {
+                ledger.announcement(&one.address).is_some_and(|known| Arc::ptr_eq(known, info))
+            }
+            _ => true,
+        };
+        if all.iter().all(is_known) {
             return (ledger, all);
         }
         drop(ledger);

@@ -319,9 +319,9 @@ impl Ledger {
         others.peek().is_none() || others.any(|record| record.is_store() || record.is_query())
     }
 
-    /// Reports whether an endpoint was available at the last observation.
-    pub(crate) fn is_present(&self, address: &str) -> bool {
-        self.present.contains_key(address)
+    /// Returns the announcement of an endpoint, if it was available at the last observation.
+    pub(crate) fn announcement(&self, address: &str) -> Option<&Arc<EndpointInfo>> {
+        self.present.get(address).map(|(_, info)| info)
     }
 
     /// Returns the configured replica labels.

@@ -25,7 +25,7 @@ use farview_config::tls::TlsServerFiles;
 use farview_journal::{Journal, JournalStore, Timing};
 use farview_member::{FOLDER_INTERVAL, JournalSettings, MemberSettings, Membership, WithLateSenders};
 use farview_model::error::with_causes;
-use farview_objstore::{Bucket, BucketConfig};
+use farview_objstore::BucketConfig;
 use farview_proto::thanos::exemplars_server::ExemplarsServer;
 use farview_proto::thanos::info::info_server::InfoServer;
 use farview_proto::thanos::metadata_server::MetadataServer;
@@ -173,38 +173,6 @@ async fn read_senders_of_thanos(receiver: Arc<Receiver>, mut volume: watch::Rece
     };
     drop(tokio::task::spawn_blocking(read).await);
     std::future::pending::<()>().await;
-}
-
-/// Stores the late backlogs and the [divided times](ThanosPeers). Reads those of the other members whenever this one gets other slots. After
-/// its first slots, it also reads the last requests of the members that have stopped. Does not return.
-async fn store_findings(receiver: Arc<Receiver>, folder: Bucket) {
-    let Receiver { journal, deliveries, thanos_peers, rules, .. } = &*receiver;
-    let mut read_for = None;
-    let mut needs_last_segments = rules.tenants.flags.expects_senders;
-    loop {
-        let slots = journal.slots();
-        let has_other_slots = Some(slots) != read_for;
-        let mut results = Vec::new();
-        if let Some(peers) = thanos_peers.as_ref().filter(|peers| has_other_slots || !peers.is_stored()) {
-            results.push(peers.sync(&folder, journal.now()).await);
-        }
-        if rules.tenants.flags.expects_senders && (has_other_slots || !deliveries.late.is_stored()) {
-            results.push(deliveries.late.sync(&folder, journal.now()).await);
-        }
-        match results.into_iter().find_map(Result::err) {
-            // The journal reports that its bucket fails.
-            Some(_) if journal.has_trouble() => {}
-            Some(error) => tracing::warn!(%error, "cannot read or write the findings of the receivers, retrying"),
-            None => read_for = Some(slots),
-        }
-        if needs_last_segments && read_for.is_some_and(|slots| !slots.is_empty()) {
-            match deliveries.read_last_segments(journal).await {
-                Ok(()) => needs_last_segments = false,
-                Err(error) => tracing::debug!(%error, "cannot read the last segments of the journal, retrying"),
-            }
-        }
-        tokio::time::sleep(Duration::from_secs(2)).await;
-    }
 }
 
 pub(crate) fn rules(
@@ -367,7 +335,7 @@ impl farview_bootstrap::App for App {
             });
         }
         if let Some(folder) = membership.folder.clone() {
-            let storing = store_findings(Arc::clone(&receiver), folder);
+            let storing = crate::findings::keep(Arc::clone(&receiver), folder);
             process.tasks.spawn("findings", move |stop| async move {
                 stop.run_until_cancelled(storing).await;
                 Ok(())
@@ -417,6 +385,7 @@ impl farview_bootstrap::App for App {
                 shards,
                 labels,
                 instance_id,
+                has_findings: config.tenants.expects_senders && membership.folder.is_some(),
                 bucket_id: membership.bucket_id,
                 inherited: membership.inherited.clone(),
                 abandoned: membership.abandoned.clone(),

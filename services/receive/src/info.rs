@@ -3,21 +3,27 @@
 use crate::members::CommonLabels;
 use crate::receiver::Receiver;
 use farview_journal::{Journal, JournalTimeline, window_of};
-use farview_model::{Labels, TimeRange};
+use farview_model::{Labels, Slots, TimeRange};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
 use farview_shards::{Members, Shards};
 use farview_storeapi::{EndpointInfo, SenderInfo, StoreInfo, TsdbInfo};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
 use tonic::{Request, Response, Status, async_trait};
 
 /// The type of the component, and the source of its blocks.
 pub(crate) const COMPONENT: &str = "receive";
+/// Maximum time for which an announcement waits for the stored late backlogs.
+const MAX_WAIT: Duration = Duration::from_millis(500);
 
 pub(crate) struct ReceiverInfo {
     pub(crate) receiver: Arc<Receiver>,
     pub(crate) shards: Shards,
     pub(crate) labels: CommonLabels,
     pub(crate) instance_id: String,
+    /// Whether the bucket keeps late backlogs.
+    pub(crate) has_findings: bool,
     pub(crate) bucket_id: u64,
     /// See [`farview_member::Membership::inherited`].
     pub(crate) inherited: farview_member::Inheritance,
@@ -36,7 +42,7 @@ fn first_sample(journal: &Journal) -> i64 {
 
 /// Returns the progress of the senders in the slots of this member, and the late backlogs.
 fn own_senders(Receiver { deliveries, .. }: &Receiver) -> Vec<SenderInfo> {
-    let mut senders = deliveries.announced(farview_model::Slots::default()).unwrap_or_default();
+    let mut senders = deliveries.announced(Slots::default()).unwrap_or_default();
     senders.extend(deliveries.late.announced());
     senders
 }
@@ -59,6 +65,13 @@ impl Info for ReceiverInfo {
             deliveries.late.adopt(&SenderInfo::from_proto(entry), journal.now());
         }
         let mut shards = self.shards.info();
+        // Without the stored late backlogs, results of rules would look complete, and rulers would read them without corrections.
+        if self.has_findings
+            && !shards.slots.is_empty()
+            && timeout(MAX_WAIT, deliveries.late.read.wait()).await.is_err()
+        {
+            shards.slots = Slots::default();
+        }
         // Slots that are announced without their senders would hide that one of them is silent.
         if deliveries.announced(shards.slots).is_none() {
             let receiver = Arc::clone(&self.receiver);

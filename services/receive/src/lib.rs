@@ -15,6 +15,7 @@ mod app;
 mod compression;
 mod config;
 mod deliveries;
+mod findings;
 mod fuzzing;
 mod growth;
 mod grpc;

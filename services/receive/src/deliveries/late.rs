@@ -22,6 +22,7 @@ use farview_storeapi::{SenderInfo, notice};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use tokio::sync::SetOnce;
 
 /// Time for which a gap is watched, in ms. By default, receivers refuse older samples.
 pub(super) const WATCHED_FOR: i64 = 7 * 24 * 3_600_000;
@@ -155,12 +156,16 @@ struct State {
 
 /// The gaps that outages have left, and those that have got samples afterwards.
 #[derive(Default)]
-pub(crate) struct LateBacklogs(Mutex<State>);
+pub(crate) struct LateBacklogs {
+    state: Mutex<State>,
+    /// Set when those of the bucket have been read.
+    pub(crate) read: SetOnce<()>,
+}
 
 impl LateBacklogs {
     /// Watches the gaps of an outage that has ended at a time, in ms. `targets` are those of the sender.
     pub(super) fn watch(&self, sender: &SenderInfo, mut gaps: Vec<Missed>, targets: &[Target<'_>], now: i64) {
-        if let Some(known) = self.0.lock().senders.get(&sender.name) {
+        if let Some(known) = self.state.lock().senders.get(&sender.name) {
             gaps.retain(|gap| !known.gaps.iter().any(|other| other.is_same(gap)));
         }
         if gaps.is_empty() {
@@ -172,7 +177,7 @@ impl LateBacklogs {
 
     /// Watches the times in which a twin of a sender is silent.
     pub(super) fn watch_silence(&self, sender: &SenderInfo, silence: Silence, now: i64) {
-        let known = self.0.lock().senders.get(&sender.name).map(|known| known.silences.clone()).unwrap_or_default();
+        let known = self.state.lock().senders.get(&sender.name).map(|known| known.silences.clone()).unwrap_or_default();
         let mut silences = known.clone();
         silences.push(silence);
         Silence::join(&mut silences);
@@ -185,7 +190,7 @@ impl LateBacklogs {
     fn start_watching(&self, sender: &SenderInfo, times: Sender, now: i64) {
         let labels = sender.labels.to_map();
         let other_labels = sender.other_labels.iter().map(Labels::to_map).collect();
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         let others = state.senders.iter().filter(|(name, other)| **name != sender.name && !other.gaps.is_empty());
         if !times.gaps.is_empty() && others.count() >= MAX_SENDERS {
             tracing::warn!(
@@ -204,7 +209,7 @@ impl LateBacklogs {
 
     /// Looks for new samples in the gaps and silences of a sender, which has these targets in `slots`.
     pub(super) fn update(&self, name: &str, targets: &[Target<'_>], slots: Slots, now: i64) {
-        let State { senders, is_stored, compared } = &mut *self.0.lock();
+        let State { senders, is_stored, compared } = &mut *self.state.lock();
         let earlier = compared.remove(name).filter(|(read, _)| *read == slots).unwrap_or_default().1;
         let Some(sender) = senders.get_mut(name) else { return };
         // For each backlog, the times for which it has arrived.
@@ -245,12 +250,12 @@ impl LateBacklogs {
 
     /// Returns the times of the late backlogs of a sender.
     pub(super) fn times(&self, name: &str) -> Vec<TimeRange> {
-        self.0.lock().senders.get(name).into_iter().flat_map(Sender::times).collect()
+        self.state.lock().senders.get(name).into_iter().flat_map(Sender::times).collect()
     }
 
     /// Records a metric that rules may store without a backlog. See [`SenderInfo::reach`].
     pub(super) fn note_result(&self, metric: &str, reach: Option<i64>) {
-        let State { senders, is_stored, .. } = &mut *self.0.lock();
+        let State { senders, is_stored, .. } = &mut *self.state.lock();
         let results = senders.entry(RESULTS.to_owned()).or_default();
         let count = |results: &Sender| results.metrics.len() + results.reaches.len();
         if count(results) >= MAX_RESULTS {
@@ -271,7 +276,7 @@ impl LateBacklogs {
 
     /// Returns the metrics of [`Self::note_result`].
     pub(super) fn recorded_metrics(&self) -> BTreeSet<String> {
-        let senders = &self.0.lock().senders;
+        let senders = &self.state.lock().senders;
         senders.get(RESULTS).into_iter().flat_map(|all| all.metrics.iter().chain(all.reaches.keys())).cloned().collect()
     }
 
@@ -280,7 +285,7 @@ impl LateBacklogs {
         if entry.name == RESULTS {
             return self.note_result(entry.labels.metric_name(), entry.reach);
         }
-        let State { senders, is_stored, .. } = &mut *self.0.lock();
+        let State { senders, is_stored, .. } = &mut *self.state.lock();
         let is_known = |times: &TimeRange| {
             senders.get(&entry.name).is_some_and(|sender| sender.times().any(|known| known.union(*times) == known))
         };
@@ -302,7 +307,7 @@ impl LateBacklogs {
             late_backlogs: sender.times().collect(),
             ..SenderInfo::default()
         };
-        let senders = &self.0.lock().senders;
+        let senders = &self.state.lock().senders;
         let mut all = Vec::from_iter(senders.iter().filter(|(_, sender)| !sender.late.is_empty()).map(describe));
         if let Some(results) = senders.get(RESULTS).filter(|_| !all.is_empty()) {
             all.extend(results.metrics.iter().map(|metric| SenderInfo::of_result(metric, None)));
@@ -317,12 +322,12 @@ impl LateBacklogs {
             let times = sender.times().last().filter(|times| now - times.maxt < REPORTED_FOR)?;
             Some(notice::late_backlog(name, times, times.maxt).text)
         };
-        self.0.lock().senders.iter().filter_map(describe).take(3).collect()
+        self.state.lock().senders.iter().filter_map(describe).take(3).collect()
     }
 
     /// Returns the time at which the last late backlog has arrived, in ms.
     pub(crate) fn last_arrival(&self) -> Option<i64> {
-        let senders = &self.0.lock().senders;
+        let senders = &self.state.lock().senders;
         // The outage before which rules have stored early results has had its own alert.
         let late = senders.iter().filter(|(name, _)| !SenderInfo::names_early_results(name));
         late.filter_map(|(_, sender)| Some(sender.times().last()?.maxt)).max()
@@ -330,19 +335,20 @@ impl LateBacklogs {
 
     /// Returns whether the bucket is known to have all findings.
     pub(crate) fn is_stored(&self) -> bool {
-        self.0.lock().is_stored
+        self.state.lock().is_stored
     }
 
     /// Reads the findings of all members from the folder of the journal, and adds those of this one. Another member may overwrite them at the
     /// same moment, so they count as stored only after the next call.
     pub(crate) async fn sync(&self, folder: &Bucket, now: i64) -> Result<(), BucketError> {
-        self.0.lock().is_stored = false;
+        self.state.lock().is_stored = false;
         let merge = |read: Senders| {
             let mut stored = Senders::new();
             add(&mut stored, read, now);
-            let mut state = self.0.lock();
+            let mut state = self.state.lock();
             add(&mut state.senders, stored.clone(), now);
             state.is_stored = state.senders == stored;
+            let _ = self.read.set(());
             (!state.is_stored).then(|| state.senders.clone())
         };
         farview_journal::merge_object(folder, LATE_BACKLOGS, merge).await.map(drop)
@@ -372,7 +378,7 @@ mod tests {
         ["job:up:sum", "targets_up"].into_iter().for_each(|metric| backlogs.note_result(metric, None));
         assert_eq!(backlogs.announced(), []);
         let found = Senders::from([("west".to_owned(), Sender { late: vec![(0, 5)], ..Sender::default() })]);
-        add(&mut backlogs.0.lock().senders, found, 0);
+        add(&mut backlogs.state.lock().senders, found, 0);
         let announced = backlogs.announced();
         assert_eq!(
             Vec::from_iter(announced.iter().map(|info| info.labels.metric_name())),
