@@ -35,8 +35,15 @@ demo *args: demo-parts
 demo-parts: demo-tools (compile "--bin farview --bin demo")
 
 # Run all tests, and download what they need
-test: test-parts lint
+test: test-parts source-lints tests-and-lints
     @integration/tools/crates save-all
+
+# The tests often wait for servers. The lints of the compiler use that time
+[parallel, private]
+tests-and-lints: run-tests compiler-lints
+
+[private]
+run-tests:
     integration/tools/tests run
 
 [parallel, private]
@@ -49,11 +56,18 @@ check: ui-check
     cargo test --workspace --lib --bins
 
 # Check the format, lints, licences, sources, and the dependencies between crates
-lint: deny ui-check
+lint: source-lints compiler-lints
+
+[private]
+source-lints: deny ui-check
     packaging/version --check
     cargo fmt --check
-    {{ clippy }}
-    cargo check --locked --manifest-path fuzz/Cargo.toml --target-dir target/fuzz
+
+# Clippy comes last, because it locks the folder that the tests need at their start
+[private]
+compiler-lints:
+    CARGO_TERM_QUIET=true nice -n 19 cargo check --locked --manifest-path fuzz/Cargo.toml --target-dir target/fuzz
+    CARGO_TERM_QUIET=true nice -n 19 {{ clippy }}
 
 # Test the Kubernetes manifests: render and validate them, and run the overlays without Kubernetes
 k8s-check: test-parts
