@@ -10,6 +10,12 @@ pub const NEVER: Duration = Duration::from_secs(3_600);
 /// Maximum time to wait.
 const LIMIT: Duration = Duration::from_secs(60);
 
+/// Waits before the next attempt. The pause grows, because many tests wait at the same time and each attempt takes CPU time.
+async fn pause(deadline: Instant) {
+    let waited = LIMIT.saturating_sub(deadline - Instant::now());
+    tokio::time::sleep((waited / 20).clamp(Duration::from_millis(20), Duration::from_millis(200))).await;
+}
+
 /// Calls `attempt` until it returns a value. An error describes the current state.
 ///
 /// # Errors
@@ -23,7 +29,7 @@ pub async fn poll<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T, Str
                 anyhow::ensure!(Instant::now() < deadline, "timed out after {LIMIT:?} waiting until {what}: {state}");
             }
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        pause(deadline).await;
     }
 }
 
@@ -35,6 +41,6 @@ pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let deadline = Instant::now() + LIMIT;
     while !condition().await {
         assert!(Instant::now() < deadline, "timed out after {LIMIT:?} waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        pause(deadline).await;
     }
 }
