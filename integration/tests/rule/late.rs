@@ -1,6 +1,6 @@
 //! Tests which alerts are sent late, with a query service whose outage lasts for exact evaluation times.
 
-use super::bucket::{empty_bucket, push_zeros, ruler_over, silent_cluster};
+use super::bucket::{empty_bucket, push_zeros, ruler_over, scrapes, silent_cluster};
 use super::{addresses, arrival, now, rule_arguments, start};
 use axum::{Form, Json};
 use farview_integration::Farview;
@@ -95,6 +95,33 @@ async fn an_alert_that_gets_an_old_start_from_a_part_of_a_backlog_is_held() {
     let _store = start(dir, "store", of_store, &[bucket, format!("--data-dir={}/store", dir.display())]).await;
     let alert = arrival(&inbox, "Flag", 0, Received::is_firing).await;
     assert!(alert.ends_at - alert.arrived > 5 * 60_000, "{alert:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_alert_stays_held_if_the_ruler_is_killed_before_its_next_evaluation() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    // The query service of the ruler does not have its results, so the last rule waits for those of the first one.
+    let rules = "groups: [{name: a, interval: 15s, rules: [{alert: Incident, expr: 'last_over_time(flag[15s])'},
+        {alert: On, expr: vector(1)}, {alert: Reader, expr: 'ALERTS{alertname=\"Incident\"} > 1'}]}]";
+    let mut ruler = ruler_over(&all, dir, rules, &inbox).await;
+    let query = start(dir, "query", addresses(), &[format!("--endpoint={}", ruler.grpc)]).await;
+    let incident = arrival(&inbox, "On", 0, Received::is_firing).await.starts_at;
+    arrival(&inbox, "On", incident + 45_000, Received::is_firing).await;
+    // A new sender delivers its first scrapes late.
+    push_zeros(&url, &[("flag", "west")], vec![incident + 1_000]).await;
+    push_zeros(&url, &[("up", "west")], scrapes(incident, now())).await;
+    let alert = arrival(&inbox, "Incident", 0, Received::is_firing).await;
+    let is_stored = |answer: &Answer| !answer.vector().is_empty();
+    query.until("count_over_time(ALERTS{alertname='Incident'}[1h])", &[], "the incident", is_stored).await.unwrap();
+    ruler.kill().await.unwrap();
+    let killed = now();
+    std::fs::write(dir.join("first.rules"), "groups: [{name: a, rules: [{alert: Incident, expr: other}]}]").unwrap();
+    ruler.restart().unwrap();
+    let repeated = arrival(&inbox, "Incident", killed, |_| true).await;
+    assert!(repeated.ends_at >= alert.ends_at, "{alert:?} {repeated:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

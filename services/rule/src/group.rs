@@ -434,6 +434,7 @@ impl GroupRun {
                     CatchUpOutcome::Incomplete => behind.retain(|other| *other != at),
                     CatchUpOutcome::Unavailable => return false,
                 }
+                self.store_new_holds();
             }
             self.confirm_all().await;
         }
@@ -471,6 +472,7 @@ impl GroupRun {
         for at in 0..self.rules.len() {
             self.confirm_inputs(at).await;
             self.rules[at].fill(&self.scope, last).await;
+            self.store_new_holds();
         }
     }
 
@@ -496,6 +498,7 @@ impl GroupRun {
     /// Records how far the rules are evaluated, so that any member can continue there.
     fn write_progress(&mut self) {
         let Self { scope, rules, .. } = self;
+        rules.iter_mut().for_each(|rule| rule.has_new_hold = false);
         let Some(latest) = rules.iter().filter(|rule| rule.first_time.is_some()).filter_map(RuleRun::cursor).max()
         else {
             return;

@@ -10,6 +10,7 @@
 //!
 //! The invariant: some process repeats a late alert for its whole hold.
 
+use super::GroupRun;
 use super::overlap::shared_progress;
 use super::rule::RuleRun;
 use super::scope::Scope;
@@ -30,6 +31,17 @@ pub(super) async fn adopt_from_replicas(scope: &Scope) {
     }
 }
 
+impl GroupRun {
+    /// Stores new holds together with the results of a catch-up. The next process does not send an incident that `ALERTS` has, and would
+    /// send its end at once.
+    pub(super) fn store_new_holds(&mut self) {
+        if self.rules.iter().any(|rule| rule.has_new_hold) {
+            self.write_progress();
+            self.mark_catch_up();
+        }
+    }
+}
+
 impl RuleRun {
     /// Returns whether it may send the end of an alert that a replica has sent late.
     pub(super) fn may_end_held_alert(&self, scope: &Scope) -> bool {
@@ -42,6 +54,7 @@ impl RuleRun {
     /// Sends alerts, and remembers those that are held.
     pub(super) fn send(&mut self, scope: &Scope, alerts: Vec<Notification>) {
         for (id, alert) in scope.shared.notifier.push(alerts, &self.state.rule().query, scope.resend_period()) {
+            self.has_new_hold |= !self.held.contains_key(&id);
             // Annotations can change with each evaluation, and each change would make a new series.
             self.held.entry(id).or_default().get_or_insert(alert);
         }

@@ -82,6 +82,8 @@ pub(crate) struct RuleRun {
     pub(super) sent: SentAlerts,
     /// The alerts that it has sent late, and that must not be resolved yet.
     pub(super) held: HashMap<AlertId, Option<PostedAlert>>,
+    /// Whether the stored progress lacks one of these.
+    pub(super) has_new_hold: bool,
     /// The last time at which it has got a gap for missing data, in ms.
     pub(super) lacked_data_at: Option<i64>,
     /// The results that may be wrong in the last evaluation.
@@ -162,6 +164,7 @@ impl RuleRun {
             gaps: Gaps::default(),
             sent: SentAlerts::default(),
             held: HashMap::new(),
+            has_new_hold: false,
             lacked_data_at: None,
             affected: AffectedResults::default(),
             affected_by_query: AffectedResults::default(),
