@@ -7,7 +7,7 @@
 //! Both are read from the series in memory, so it does not matter which member gets the requests. Each member announces what its own slots
 //! show, and the query services put that together. [`outage`] follows the other series of a sender that is late.
 //! [`twins`] looks at a pair with one silent agent, and [`stopped`] at agents without a replica label. [`newcomers`] follows the
-//! new targets, and the senders that are not steady yet.
+//! new targets, and the senders that are not steady yet. [`stragglers`] finds the stuck queues of senders with few targets.
 //!
 //! For example, the network of `west` fails at 12:00. Answers that can have its series say so from about 12:01 on, and rules keep its alerts.
 //! That ends when its backlog has arrived.
@@ -29,6 +29,7 @@ mod rulers;
 mod scrapes;
 mod silences;
 mod stopped;
+mod stragglers;
 mod targets;
 mod times;
 mod twins;
@@ -52,8 +53,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::Duration;
 use stopped::Stopped;
+use stragglers::Stragglers;
 use targets::{Key, ScrapeSeries, Target, Targets};
-use times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
+use times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD, SEARCH_INTERVAL};
 use twins::{AwaitedTwin, Twins};
 use unseen::Unseen;
 use waits::Waits;
@@ -62,8 +64,6 @@ use waits::Waits;
 const CAUGHT_UP_WITHIN: i64 = 5_000;
 /// Time without progress after which a backlog is over if the refused samples have arrived, in ms.
 const IDLE_FOR: i64 = 20_000;
-/// Time between two searches for interrupted series, in ms.
-const SEARCH_INTERVAL: i64 = 5_000;
 /// The labels of `up` that tell servers with different targets apart.
 const SHARD_LABELS: [&str; 3] = ["prometheus", "prometheus_shard", AMBIGUOUS_LABEL];
 /// The targets of a database may have this label too.
@@ -145,6 +145,7 @@ pub(crate) struct Deliveries {
     /// The time of the first start of the receivers, in ms.
     pub(crate) first_start: OnceLock<i64>,
     newcomers: Mutex<Newcomers>,
+    stragglers: Mutex<Stragglers>,
     unseen: Mutex<Unseen>,
     waits: Mutex<Waits>,
     clocks: Mutex<FastClocks>,
@@ -260,6 +261,7 @@ impl Deliveries {
         let mut targets = self.targets(&found, now);
         let ahead = self.clocks.lock().remove_from(&mut targets, now);
         targets.values_mut().for_each(|all| targets::note_silent_replicas(all));
+        let mut late = self.stragglers.lock().update(&mut targets, slots, now);
         let scraping: BTreeSet<_> = targets.keys().filter(|(_, shard)| shard != PROBES).map(|key| &key.0).collect();
         let named = |key: &Key, info| SenderInfo { name: self.name(key), labels: key.0.clone(), ..info };
         let describe = |(labels, shard): &Key, all| match shard == PROBES && scraping.contains(labels) {
@@ -270,7 +272,7 @@ impl Deliveries {
         let senders = targets.iter().take(MAX_SENDERS).map(|(key, all)| (key.clone(), named(key, describe(key, all))));
         let mut senders = BTreeMap::from_iter(senders);
         let early = if slots.is_empty() { BTreeMap::new() } else { std::mem::take(&mut *self.early.lock()) };
-        let late = self.follow_newcomers(&targets, &senders, &ahead, slots, now);
+        late.extend(self.follow_newcomers(&targets, &senders, &ahead, slots, now));
         self.follow_outages(&targets, &mut senders, &early, slots, now);
         let mut awaited = std::mem::take(&mut *self.awaited_twins.lock());
         for (key, info) in &mut senders {
@@ -306,14 +308,18 @@ impl Deliveries {
         let of_rulers = streams.iter().flat_map(|stream| self.follow_rulers(stream, slots, now)).take(MAX_SENDERS);
         *self.announced.lock() = (senders.values().cloned().chain(of_rulers).collect(), slots);
         // A ruler that learns of a backlog must also learn that a part of it is outstanding.
-        late.into_iter().for_each(|(key, after)| self.late.report(&senders[&key], after, now));
+        for (sender, after) in late.into_iter().filter_map(|(key, after)| Some((senders.get(&key)?, after))) {
+            self.late.report(sender, after, now);
+        }
     }
 
     /// Records since when rules wait for each sender.
     fn note_waits(&self, senders: &BTreeMap<Key, SenderInfo>, now: i64) {
         let mut waits = self.waits.lock();
         let outages = &self.outages.lock().0;
-        waits.update(senders, |key| outages.get(key).map(Outage::began), now);
+        let outage_of = |key: &Key| outages.get(key).map(Outage::began);
+        waits.update(senders, outage_of, now);
+        self.stragglers.lock().note_waits(|key| waits::awaited_after(senders.get(key)?, outage_of(key)), now);
     }
 
     /// Returns the late backlogs of new senders and targets, each with the time before it. The other series of a new sender are followed as in

@@ -41,10 +41,9 @@ fn end_of_agent(going: &[Target<'_>]) -> Option<i64> {
     stopped.nth(if is_other_agent { 0 } else { 3 * running.len() }).map(|_| end)
 }
 
-/// Returns whether relabelling explains the series that have long stopped for these targets of one replica. A queue has some series of each
-/// metric, whereas relabelling drops whole metrics of a job. Metrics with a single series fit both.
-fn is_relabelled(targets: &[&Target<'_>], now: i64) -> bool {
-    let end_of = |target: &Target<'_>| Some(target.behind?.range().maxt).filter(|end| now - end >= RELABELLED_AFTER);
+/// Returns whether relabelling explains the series of these targets of one replica that have stopped at the times `end_of`, in ms. A queue has
+/// some series of each metric, whereas relabelling drops whole metrics of a job. Metrics with a single series fit both.
+pub(super) fn is_relabelled(targets: &[&Target<'_>], end_of: impl Fn(&Target<'_>) -> Option<i64>) -> bool {
     let (behind, others): (Vec<&Target<'_>>, Vec<_>) = targets.iter().partition(|target| end_of(target).is_some());
     let jobs = BTreeSet::from_iter(behind.iter().map(|target| target.job()));
     let others = others.into_iter().filter(|target| jobs.contains(target.job()));
@@ -67,8 +66,9 @@ fn is_relabelled(targets: &[&Target<'_>], now: i64) -> bool {
 /// Returns the time up to which all queues of one replica have delivered, if one of them is stuck.
 fn end_of_queue(targets: &[&Target<'_>], now: i64) -> Option<i64> {
     let current = Vec::from_iter(targets.iter().copied().filter(|one| now - one.last() <= MAX_INTERVAL + MIN_PAUSE));
-    let is_dropped = LazyCell::new(|| is_relabelled(&current, now));
-    let stopped = current.iter().filter_map(|target| Some((*target, target.behind?.range().maxt)));
+    let old_end = |target: &Target<'_>| target.behind.filter(|end| now - end >= RELABELLED_AFTER);
+    let is_dropped = LazyCell::new(|| is_relabelled(&current, old_end));
+    let stopped = current.iter().filter_map(|target| Some((*target, target.behind?)));
     let stuck = stopped.filter(|(_, end)| now - end < RELABELLED_AFTER || !*is_dropped);
     let (target, end) = stuck.min_by_key(|(_, end)| *end)?;
     // The series of one scrape arrive some seconds apart.

@@ -35,8 +35,8 @@ pub(super) struct Target<'a> {
     pub(super) stream: &'a Stream,
     /// The series with its newest scrape.
     pub(super) series: SeriesRef<'a>,
-    /// A series that has stopped although the scrapes go on.
-    pub(super) behind: Option<SeriesRef<'a>>,
+    /// The last sample of a series that has stopped although the scrapes go on, in ms.
+    pub(super) behind: Option<i64>,
     /// Whether its job consists of probes, which often come from the agent of another cluster.
     pub(super) is_probe: bool,
     /// Whether another replica of its sender has stopped, and may deliver the scrapes that this one misses.
@@ -210,8 +210,7 @@ impl<'a> ScrapeSeries<'a> {
             Some(Target {
                 stream: self.stream,
                 series: newest,
-                behind: Some(oldest)
-                    .filter(|oldest| !oldest.has_ended() && last(&newest) - last(oldest) > QUEUE_SPREAD),
+                behind: Some(last(&oldest)).filter(|end| !oldest.has_ended() && last(&newest) - end > QUEUE_SPREAD),
                 is_probe: probing_jobs.contains(&newest.get("job")),
                 has_silent_replica: false,
                 all,

@@ -1,6 +1,7 @@
 //! Tests what a receiver announces about senders with given series.
 
 mod newcomers;
+mod stragglers;
 
 use super::*;
 use farview_head::point;

@@ -16,3 +16,5 @@ pub(super) const DELAYED_AFTER: i64 = 7_000;
 pub(super) const SCRAPE_TIMEOUT: i64 = 10_000;
 /// Maximum time by which the clock of a sender is ahead.
 pub(super) const MAX_SKEW: i64 = 60_000;
+/// Time between two searches for interrupted series.
+pub(super) const SEARCH_INTERVAL: i64 = 5_000;

@@ -20,6 +20,11 @@ struct Wait {
     ended: Option<i64>,
 }
 
+/// Returns the time after which rules lack the scrapes of a sender at present. `outage` is its last scrape before an outage. In ms.
+pub(super) fn awaited_after(info: &SenderInfo, outage: Option<i64>) -> Option<i64> {
+    outage.into_iter().chain(info.backlog_after).min().filter(|_| info.is_steady)
+}
+
 #[derive(Default)]
 pub(super) struct Waits(BTreeMap<Key, Wait>);
 
@@ -46,7 +51,7 @@ impl Waits {
         self.0.retain(|key, wait| senders.contains_key(key) || is_expected(wait));
         for (key, info) in senders {
             let wait = self.0.entry(key.clone()).or_default();
-            let outstanding = outage_of(key).into_iter().chain(info.backlog_after).min().filter(|_| info.is_steady);
+            let outstanding = awaited_after(info, outage_of(key));
             // After such a silence, it looks like a new sender.
             let is_returning = !info.is_steady && info.last_scrape.is_some_and(|last| now - last > MIN_PAUSE);
             if let Some(since) = outstanding {

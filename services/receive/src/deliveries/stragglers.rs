@@ -1,0 +1,242 @@
+//! Finds a stuck queue that has none of the series from which [targets](super::targets) are read.
+//!
+//! Prometheus spreads its series over up to 50 queues. If it has few targets, most queues have neither `up` nor a series `scrape_*`. Such a
+//! queue shows only in its *stragglers*: series that have had the times of the scrapes, and lack a later one without a stale marker.
+//!
+//! For example, a request hangs from 12:00 to 12:02. A tenth of the series stop at 12:00, while `up` goes on. Rules wait for these times.
+//!
+//! Stragglers may never go on, because of relabelling or because their agent sends no stale markers. So rules wait only for five minutes, and
+//! not again for an hour after a wait in vain. A scrape that arrives nevertheless is a [late backlog](super::late).
+//!
+//! The invariant: if the scrape of a straggler arrives more than a minute late, then rules have waited for it, a replica has delivered it
+//! before, or it is reported.
+
+use super::is_rule_result;
+use super::rhythm::interval_of;
+use super::scrapes::is_relabelled;
+use super::targets::{Key, Target, Targets, samples_of};
+use super::times::{MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD, SEARCH_INTERVAL};
+use farview_head::SeriesRef;
+use farview_head::record::SeriesId;
+use farview_model::{METRIC_NAME, Slots, TimeRange};
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+/// Number of targets from which each queue of a sender has one of their series `up` and `scrape_*`.
+const MANY_TARGETS: usize = 200;
+/// Time for which rules wait for a straggler, in ms.
+const AWAITED_FOR: i64 = 5 * 60_000;
+/// Time for which a straggler is watched, and for which a wait in vain prevents further ones, in ms.
+const WATCHED_FOR: i64 = 3_600_000;
+/// Maximum number of stragglers of a scrape, of a target, and of all targets. Those of a scrape stand for the others.
+const MAX_OF_SCRAPE: usize = 8;
+const MAX_OF_TARGET: usize = 256;
+const MAX_STRAGGLERS: usize = 100_000;
+
+/// The time of the last sample of a series in ms, and its ID.
+type Stop = (i64, SeriesId);
+
+struct Straggler {
+    /// The time of the first scrape that it lacks, in ms.
+    missing: i64,
+    /// Whether relabelling explains it.
+    is_dropped: bool,
+    /// Whether rules have gone on without that scrape.
+    is_passed: bool,
+}
+
+/// Times are in ms.
+#[derive(Default)]
+struct Sender {
+    /// By the [key](Target::key) of their target.
+    stragglers: HashMap<u64, BTreeMap<Stop, Straggler>>,
+    /// The last sample of the newest straggler that has gone on without its missing scrape, or was forgotten before its time.
+    lost_after: Option<i64>,
+}
+
+impl Sender {
+    /// Returns whether it is worth waiting for its stragglers.
+    fn is_reliable(&self, now: i64) -> bool {
+        let mut oldest = self.stragglers.values().filter_map(|all| all.keys().next());
+        self.lost_after.is_none() && oldest.all(|(last, _)| now - last < AWAITED_FOR)
+    }
+
+    fn add(&mut self, target: u64, stop: Stop, straggler: Straggler) {
+        let all = self.stragglers.entry(target).or_default();
+        all.entry(stop).or_insert(straggler);
+        if all.len() > MAX_OF_TARGET {
+            self.lost_after = self.lost_after.max(all.pop_first().map(|((last, _), _)| last));
+        }
+    }
+
+    /// Returns whether another replica has all series of a target for a scrape.
+    fn has_replica(&self, own: &Target<'_>, targets: &[Target<'_>], scrape: TimeRange) -> bool {
+        let is_stuck = |other: &Target<'_>| {
+            other.behind.is_some() || self.stragglers.get(&other.key()).is_some_and(|all| !all.is_empty())
+        };
+        let mut others = targets.iter().filter(|other| other.stream.external() != own.stream.external());
+        others.any(|other| other.up_labels() == own.up_labels() && !other.times(scrape).is_empty() && !is_stuck(other))
+    }
+
+    /// Removes the stragglers that have gone on. Returns whether there were any, and the time before a late backlog.
+    fn remove_arrived(&mut self, targets: &[Target<'_>], now: i64) -> (bool, Option<i64>) {
+        let mut has_arrived = false;
+        let mut late_after = None;
+        for target in targets {
+            let Some(all) = self.stragglers.remove(&target.key()) else { continue };
+            for ((last, id), straggler) in all.into_iter().filter(|((last, _), _)| now - last < WATCHED_FOR) {
+                let Some(newest) = target.stream.last_sample(&id) else { continue };
+                if newest == last {
+                    self.add(target.key(), (last, id), straggler);
+                    continue;
+                }
+                let scrape = TimeRange::new(last + 1, straggler.missing);
+                if samples_of(target.stream, &id, scrape).timestamps.is_empty() {
+                    self.lost_after = self.lost_after.max(Some(last));
+                    continue;
+                }
+                has_arrived = true;
+                if straggler.is_passed && !self.has_replica(target, targets, scrape) {
+                    late_after = Some(last.min(late_after.unwrap_or(last)));
+                    // The rest of a long backlog is too old for a search.
+                    if let Some(next) = missing_scrape(target, newest, now) {
+                        self.add(target.key(), (newest, id), Straggler { missing: next, ..straggler });
+                    }
+                }
+            }
+        }
+        let keys = HashSet::<u64>::from_iter(targets.iter().map(Target::key));
+        self.stragglers.retain(|key, _| keys.contains(key));
+        self.lost_after.take_if(|last| now - *last >= WATCHED_FOR);
+        (has_arrived, late_after)
+    }
+
+    /// Returns the last sample of the oldest straggler of a target that relabelling does not explain.
+    fn oldest(&self, target: &Target<'_>) -> Option<i64> {
+        let all = self.stragglers.get(&target.key())?;
+        all.iter().find(|(_, straggler)| !straggler.is_dropped).map(|((last, _), _)| *last)
+    }
+
+    /// Marks the stragglers of each replica that relabelling explains.
+    fn note_relabelling(&mut self, targets: &[Target<'_>]) {
+        let mut replicas: BTreeMap<_, Vec<&Target<'_>>> = BTreeMap::new();
+        targets.iter().for_each(|target| replicas.entry(target.stream.external()).or_default().push(target));
+        for of_replica in replicas.values() {
+            if is_relabelled(of_replica, |target| self.oldest(target)) {
+                for target in of_replica {
+                    let oldest = self.oldest(target);
+                    for ((last, _), straggler) in self.stragglers.get_mut(&target.key()).into_iter().flatten() {
+                        straggler.is_dropped |= Some(*last) == oldest;
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Returns the scrape after the one at the time `last`, if it is overdue for a series. After a restart of the agent, series end without a
+/// stale marker, so a scrape after a pause does not count. Times are in ms.
+fn missing_scrape(target: &Target<'_>, last: i64, now: i64) -> Option<i64> {
+    let [first, next, ..] = target.times(TimeRange::new(last, last + MAX_INTERVAL))[..] else { return None };
+    let is_overdue = first == last && now - next > QUEUE_SPREAD;
+    (is_overdue && next - last <= interval_of(target)? * 3 / 2).then_some(next)
+}
+
+/// Returns whether a series has all labels of a target.
+fn is_of(series: SeriesRef<'_>, target: &Target<'_>) -> bool {
+    target.series.pairs().all(|(name, value)| name == METRIC_NAME || series.get(name) == Some(value))
+}
+
+/// The stragglers of all senders with few targets.
+#[derive(Default)]
+pub(super) struct Stragglers {
+    senders: BTreeMap<Key, Sender>,
+    /// The time of the last search, in ms.
+    searched: Option<i64>,
+}
+
+impl Stragglers {
+    /// Sets [`Target::behind`] for the targets whose stragglers are awaited. Returns the late backlogs, each with the time before it in ms.
+    pub(super) fn update(&mut self, targets: &mut Targets<'_>, slots: Slots, now: i64) -> Vec<(Key, i64)> {
+        let mut is_due = self.searched.is_none_or(|time| !(0..SEARCH_INTERVAL).contains(&(now - time)));
+        let mut late = Vec::new();
+        self.senders.retain(|key, sender| {
+            let is_awaited = sender.is_reliable(now);
+            let (has_arrived, after) = sender.remove_arrived(targets.get(key).map_or(&[], Vec::as_slice), now);
+            // Other series of that queue may still be behind.
+            is_due |= has_arrived && is_awaited;
+            late.extend(after.map(|after| (key.clone(), after)));
+            !sender.stragglers.is_empty() || sender.lost_after.is_some()
+        });
+        if is_due {
+            self.searched = Some(now);
+            self.search(targets, slots, now);
+        }
+        for (key, sender) in self.senders.iter_mut().filter(|(_, sender)| sender.is_reliable(now)) {
+            let Some(all) = targets.get_mut(key) else { continue };
+            if is_due {
+                sender.note_relabelling(all);
+            }
+            for target in all {
+                let oldest = sender.oldest(target).filter(|last| target.last() - last > QUEUE_SPREAD);
+                target.behind = target.behind.into_iter().chain(oldest).min();
+            }
+        }
+        late
+    }
+
+    /// Adds the series that have stopped in the last minutes.
+    fn search(&mut self, targets: &Targets<'_>, slots: Slots, now: i64) {
+        let is_running = |target: &&Target<'_>| now - target.last() < AWAITED_FOR;
+        let mut streams = BTreeMap::new();
+        for (key, all) in targets {
+            let is_small = all.iter().filter(is_running).filter(|one| !one.series.has_ended()).count() < MANY_TARGETS;
+            for target in all.iter().filter(is_running) {
+                let (_, last_scrapes, by_name) = streams
+                    .entry(target.stream.external())
+                    .or_insert_with(|| (target.stream, HashSet::new(), HashMap::<_, Vec<_>>::new()));
+                last_scrapes.insert(target.last());
+                if is_small {
+                    by_name.entry([target.job(), target.instance()]).or_default().push((key, target));
+                }
+            }
+        }
+        let known = self.senders.values().flat_map(|sender| sender.stragglers.values()).map(BTreeMap::len);
+        let room = MAX_STRAGGLERS.saturating_sub(known.sum());
+        let mut found = BTreeMap::new();
+        let mut count = 0;
+        for (stream, last_scrapes, by_name) in streams.values().filter(|(.., by_name)| !by_name.is_empty()) {
+            stream.each_interrupted(TimeRange::new(now - AWAITED_FOR + 1, now - QUEUE_SPREAD), slots, |series| {
+                let TimeRange { mint: first, maxt: last } = series.range();
+                // Most series are between two scrapes, and their labels need not be read.
+                if last_scrapes.contains(&last) || first == last || count >= room {
+                    return;
+                }
+                let name = ["job", "instance"].map(|name| series.get(name).unwrap_or_default());
+                let own = by_name.get(&name).into_iter().flatten().filter(|(_, target)| is_of(series, target));
+                let Some((key, target)) = own.max_by_key(|(_, target)| target.series.pairs().count()) else { return };
+                let (.., ids) = found.entry((target.key(), last)).or_insert((*key, *target, Vec::new()));
+                if ids.len() < MAX_OF_SCRAPE && !is_rule_result(series.metric_name()) {
+                    ids.push(series.id());
+                    count += 1;
+                }
+            });
+        }
+        for ((_, last), (key, target, ids)) in found {
+            let Some(missing) = missing_scrape(target, last, now) else { continue };
+            for id in ids {
+                let straggler = Straggler { missing, is_dropped: false, is_passed: false };
+                self.senders.entry(key.clone()).or_default().add(target.key(), (last, id), straggler);
+            }
+        }
+    }
+
+    /// Takes the result of a round. `awaited_after` returns the time after which rules wait for a sender, in ms.
+    pub(super) fn note_waits(&mut self, awaited_after: impl Fn(&Key) -> Option<i64>, now: i64) {
+        for (key, sender) in &mut self.senders {
+            let awaited_after = awaited_after(key).unwrap_or(i64::MAX);
+            for ((last, _), straggler) in sender.stragglers.values_mut().flatten() {
+                straggler.is_passed |= now - straggler.missing > MIN_PAUSE && *last < awaited_after;
+            }
+        }
+    }
+}

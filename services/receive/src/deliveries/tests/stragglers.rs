@@ -1,0 +1,138 @@
+//! Tests queues that have neither `up` nor a series `scrape_*`.
+
+use super::*;
+
+const INTERVAL: i64 = 15_000;
+/// The last scrape that the stuck queue has delivered.
+const STUCK: i64 = 20 * MINUTE;
+
+/// An agent with one target. Its metric `requests` has the series 0 to 9.
+struct Agent<'a> {
+    head: &'a Head,
+    replica: &'a str,
+}
+
+impl Agent<'_> {
+    fn send(&self, metric: &str, numbers: std::ops::Range<usize>, times: std::ops::RangeInclusive<i64>) {
+        for number in numbers {
+            let number = if metric == "up" { String::new() } else { number.to_string() };
+            let labels = Labels::from_pairs([(METRIC_NAME, metric), ("job", "shop"), ("number", &number)]);
+            add_labels(self.head, self.replica, &labels, times.clone().step_by(INTERVAL as usize), 1.0);
+        }
+    }
+
+    /// Sends scrapes without the first `stuck` series.
+    fn scrape(&self, stuck: usize, times: std::ops::RangeInclusive<i64>) {
+        self.send("up", 0..1, times.clone());
+        self.send("requests", stuck..10, times);
+    }
+}
+
+/// Returns an agent and a member that have worked since the time `first`, up to [`STUCK`].
+fn started(head: &Head, first: i64) -> (Agent<'_>, Deliveries) {
+    let agent = Agent { head, replica: "a" };
+    agent.scrape(0, first..=STUCK);
+    let deliveries = deliveries();
+    announced(&deliveries, head, STUCK + 1_000);
+    (agent, deliveries)
+}
+
+/// Lets agents send the scrapes of some seconds after [`STUCK`], each without a number of series. Returns the backlog after each scrape.
+fn run(
+    deliveries: &Deliveries,
+    agents: &[(&Agent<'_>, usize)],
+    seconds: std::ops::RangeInclusive<i64>,
+) -> Vec<Option<i64>> {
+    let scrape = |second: i64| {
+        let time = STUCK + second * 1_000;
+        agents.iter().for_each(|(agent, stuck)| agent.scrape(*stuck, time..=time));
+        announced(deliveries, agents[0].0.head, time + 1_000).unwrap().backlog_after
+    };
+    seconds.step_by(15).map(scrape).collect()
+}
+
+#[test]
+fn rules_wait_until_all_series_of_a_stuck_queue_have_caught_up() {
+    let head = Head::new(0);
+    let (agent, deliveries) = started(&head, 0);
+    assert_eq!(run(&deliveries, &[(&agent, 2)], 15..=45), [None, None, Some(STUCK)]);
+    assert_eq!(run(&deliveries, &[(&agent, 2)], 60..=120), [Some(STUCK); 5]);
+    let end = STUCK + 2 * MINUTE;
+    agent.send("requests", 0..1, STUCK..=end);
+    assert_eq!(announced(&deliveries, &head, end + 2_000).unwrap().backlog_after, Some(STUCK));
+    agent.send("requests", 1..2, STUCK..=end);
+    assert_eq!(announced(&deliveries, &head, end + 3_000).unwrap().backlog_after, None);
+    assert!(late_minutes(&deliveries).is_empty());
+}
+
+#[test]
+fn a_queue_that_is_stuck_for_longer_than_rules_wait_has_a_late_backlog_until_its_last_part() {
+    let head = Head::new(0);
+    let (agent, deliveries) = started(&head, 0);
+    run(&deliveries, &[(&agent, 1)], 15..=270);
+    assert_eq!(run(&deliveries, &[(&agent, 1)], 285..=300), [Some(STUCK), None]);
+    run(&deliveries, &[(&agent, 1)], 315..=900);
+    agent.send("requests", 0..1, STUCK..=STUCK + MINUTE);
+    run(&deliveries, &[(&agent, 1)], 915..=1_020);
+    assert_eq!(late_minutes(&deliveries), [[20, 35]]);
+    agent.send("requests", 0..1, STUCK..=STUCK + 17 * MINUTE);
+    run(&deliveries, &[(&agent, 0)], 1_035..=1_035);
+    assert_eq!(late_minutes(&deliveries), [[20, 37]]);
+    assert_eq!(run(&deliveries, &[(&agent, 1)], 1_050..=1_080).pop(), Some(Some(STUCK + 1_035_000)));
+}
+
+#[test]
+fn after_a_wait_in_vain_the_next_stuck_queue_is_only_reported() {
+    for has_returned in [false, true] {
+        let head = Head::new(0);
+        let (agent, deliveries) = started(&head, 0);
+        run(&deliveries, &[(&agent, 1)], 15..=120);
+        run(&deliveries, &[(&agent, usize::from(!has_returned))], 135..=600);
+        assert!(late_minutes(&deliveries).is_empty());
+        assert_eq!(run(&deliveries, &[(&agent, 2)], 615..=720), [None; 8]);
+        agent.send("requests", 1..2, STUCK + 10 * MINUTE..=STUCK + 12 * MINUTE);
+        run(&deliveries, &[(&agent, 1)], 735..=735);
+        assert_eq!(late_minutes(&deliveries), [[30, 32]]);
+    }
+}
+
+#[test]
+fn the_stuck_queue_of_a_new_sender_is_reported_if_it_is_over_a_minute_late() {
+    for (seconds, expected) in [(60, &[][..]), (120, &[[20, 22]])] {
+        let head = Head::new(0);
+        let (agent, deliveries) = started(&head, STUCK - 2 * MINUTE);
+        assert!(run(&deliveries, &[(&agent, 1)], 15..=seconds).iter().all(Option::is_none));
+        agent.send("requests", 0..1, STUCK..=STUCK + seconds * 1_000);
+        run(&deliveries, &[(&agent, 0)], seconds + 15..=seconds + 15);
+        assert_eq!(late_minutes(&deliveries), expected);
+    }
+}
+
+#[test]
+fn a_replica_answers_for_a_stuck_queue_unless_it_has_one_too() {
+    for (stuck, expected) in [(0, None), (1, Some(STUCK))] {
+        let head = Head::new(0);
+        let replica = Agent { head: &head, replica: "b" };
+        replica.scrape(0, 0..=STUCK);
+        let (agent, deliveries) = started(&head, 0);
+        assert_eq!(run(&deliveries, &[(&agent, 1), (&replica, stuck)], 15..=120).pop(), Some(expected));
+        [&agent, &replica].iter().for_each(|one| one.scrape(0, STUCK..=STUCK + 2 * MINUTE));
+        assert_eq!(run(&deliveries, &[(&agent, 0), (&replica, 0)], 135..=135), [None]);
+        assert!(late_minutes(&deliveries).is_empty());
+    }
+}
+
+#[test]
+fn rules_do_not_wait_for_a_dropped_metric() {
+    let head = Head::new(0);
+    let (agent, deliveries) = started(&head, 0);
+    assert_eq!(run(&deliveries, &[(&agent, 10)], 15..=120), [None; 8]);
+}
+
+#[test]
+fn series_with_their_own_times_and_those_that_end_with_a_restart_are_not_awaited() {
+    let head = Head::new(0);
+    let (agent, deliveries) = started(&head, 0);
+    agent.send("with_timestamp", 0..1, 500..=STUCK + 2 * MINUTE);
+    assert_eq!(run(&deliveries, &[(&agent, 1)], 30..=240), [None; 15]);
+}
