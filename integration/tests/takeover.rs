@@ -16,6 +16,7 @@ use farview_storeapi::{
 use farview_testkit::dns::DnsServer;
 use farview_testkit::ports::free;
 use farview_testkit::prometheus::{Prometheus, Version};
+use farview_testkit::s3::Fault;
 use farview_testkit::{poll, until};
 use farview_workload::remote_write::Request;
 use farview_workload::{HOUR, Mesh, REQUESTS};
@@ -1009,4 +1010,30 @@ async fn late_samples_in_the_block_of_another_store_are_no_replica() {
     let query = start(dir, "query", &Vec::from_iter(stores.iter().map(|one| format!("--endpoint={}", one.grpc)))).await;
     let has_all = |answer: &Answer| answer.vector().len() == 1;
     query.until("count_over_time(divided[6h]) == 120", &[], "all samples", has_all).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_query_service_of_thanos_is_warned_until_a_receiver_has_read_the_findings_of_the_others() {
+    for (object, text) in [("late-backlogs.json", "too late for rules"), ("divided-times.json", "have a share")] {
+        let dir = tempfile::tempdir().unwrap();
+        let server = crate::rule::bucket::empty_bucket(dir.path()).await;
+        server.inject(move |_, path| path.contains(object).then_some(Fault::Refuse(403, None)));
+        let address = free().unwrap();
+        let flags = [
+            format!("--objstore.config={}", server.yaml("bucket")),
+            format!("--tsdb.path={}/data", dir.path().display()),
+            format!("--remote-write.address={address}"),
+        ];
+        let receiver = start(dir.path(), "receive", &flags).await;
+        push(&format!("http://{address}"), now()).await;
+        let select = async || select_as_thanos(&receiver, "pushed", PartialResponse::Warn).await.unwrap();
+        until("the series", async || select().await.iter().any(|frame| matches!(frame, Frame::Series(_)))).await;
+        let frames = select().await;
+        assert!(
+            frames.iter().any(|frame| matches!(frame, Frame::Warning(one) if one.text.contains(text))),
+            "{frames:?}"
+        );
+        server.inject(|_, _| None);
+        until("no warning", async || matches!(select().await[..], [Frame::Series(_)])).await;
+    }
 }

@@ -28,7 +28,7 @@ const RULES: &str = r#"groups:
 "#;
 
 /// Starts an S3 server with an empty bucket and conditional writes.
-pub(super) async fn empty_bucket(dir: &std::path::Path) -> S3Server {
+pub(crate) async fn empty_bucket(dir: &std::path::Path) -> S3Server {
     std::fs::create_dir(dir.join("bucket")).unwrap();
     let server = S3Server::start(dir).await.unwrap();
     server.create_atomically();

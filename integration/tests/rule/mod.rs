@@ -1,7 +1,7 @@
 //! Tests rulers with real query services, Prometheus servers and an Alertmanager. `FARVIEW_RULE_ROUNDS` sets the number of faults.
 
 mod backfill;
-mod bucket;
+pub(crate) mod bucket;
 mod corrections;
 mod doctor;
 mod edits;

@@ -385,7 +385,6 @@ impl farview_bootstrap::App for App {
                 shards,
                 labels,
                 instance_id,
-                has_findings: config.tenants.expects_senders && membership.folder.is_some(),
                 bucket_id: membership.bucket_id,
                 inherited: membership.inherited.clone(),
                 abandoned: membership.abandoned.clone(),

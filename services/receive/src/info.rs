@@ -22,8 +22,6 @@ pub(crate) struct ReceiverInfo {
     pub(crate) shards: Shards,
     pub(crate) labels: CommonLabels,
     pub(crate) instance_id: String,
-    /// Whether the bucket keeps late backlogs.
-    pub(crate) has_findings: bool,
     pub(crate) bucket_id: u64,
     /// See [`farview_member::Membership::inherited`].
     pub(crate) inherited: farview_member::Inheritance,
@@ -50,9 +48,12 @@ fn own_senders(Receiver { deliveries, .. }: &Receiver) -> Vec<SenderInfo> {
 /// Returns the announcements of all members. The slots of one member may have only targets that were removed.
 pub(crate) fn all_senders(receiver: Arc<Receiver>, members: Arc<Members>) -> farview_member::Announcements {
     Box::new(move || {
+        if receiver.rules.tenants.flags.expects_senders && !receiver.deliveries.late.read.initialized() {
+            return None;
+        }
         let mut senders = own_senders(&receiver);
         members.siblings().iter().for_each(|sibling| senders.extend_from_slice(&sibling.info.senders));
-        senders
+        Some(senders)
     })
 }
 
@@ -66,7 +67,7 @@ impl Info for ReceiverInfo {
         }
         let mut shards = self.shards.info();
         // Without the stored late backlogs, results of rules would look complete, and rulers would read them without corrections.
-        if self.has_findings
+        if rules.tenants.flags.expects_senders
             && !shards.slots.is_empty()
             && timeout(MAX_WAIT, deliveries.late.read.wait()).await.is_err()
         {

@@ -16,6 +16,7 @@ use farview_shards::Members;
 use farview_storeapi::{EndpointInfo, Notice, Role, SelectRequest};
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The name of the object in the folder of the journal.
 const OBJECT: &str = "divided-times.json";
@@ -23,6 +24,8 @@ const OBJECT: &str = "divided-times.json";
 const MINUTE: i64 = 60_000;
 /// Time after which the stored times are no longer read, in ms. Stores have their samples long before.
 const KEPT_FOR: i64 = 24 * 60 * MINUTE;
+/// The warning until the object has been read.
+const UNREAD: &str = "a receiver has not read from the bucket yet whether receivers of Thanos have a share of its samples; repeat the query";
 
 pub(crate) struct ThanosPeers {
     members: Arc<Members>,
@@ -30,11 +33,14 @@ pub(crate) struct ThanosPeers {
     divided: Mutex<TimeRange>,
     /// Their value when the object was last known to have all of them.
     stored: Mutex<TimeRange>,
+    /// Whether the object has been read.
+    is_read: AtomicBool,
 }
 
 impl ThanosPeers {
     pub(crate) fn new(members: Arc<Members>) -> Self {
-        Self { members, divided: Mutex::new(TimeRange::EMPTY), stored: Mutex::new(TimeRange::EMPTY) }
+        let empty = || Mutex::new(TimeRange::EMPTY);
+        Self { members, divided: empty(), stored: empty(), is_read: AtomicBool::new(false) }
     }
 
     /// Records a request that no receiver of Thanos has forwarded. The label `tenant_label` has the tenants.
@@ -64,6 +70,7 @@ impl ThanosPeers {
             let mut divided = self.divided.lock();
             all = if stored.maxt >= now - KEPT_FOR { divided.union(stored) } else { *divided };
             *divided = all;
+            self.is_read.store(true, Ordering::Release);
             (!all.is_empty() && all != stored).then_some(Some((all.mint, all.maxt)))
         };
         if farview_journal::merge_object(folder, OBJECT, merge).await? {
@@ -74,9 +81,14 @@ impl ThanosPeers {
 
     /// Returns the warning for a request. Stores combine the shares before the time `held_from`, in ms.
     pub(crate) fn notice(&self, request: &SelectRequest, held_from: impl Fn() -> i64) -> Option<Notice> {
+        if request.takes_infos || request.skip_chunks {
+            return None;
+        }
+        if !self.is_read.load(Ordering::Acquire) {
+            return Some(Notice::warning(UNREAD));
+        }
         let divided = *self.divided.lock();
-        let is_needed = !request.takes_infos && !request.skip_chunks && divided.overlaps(request.range);
-        (is_needed && divided.maxt >= held_from()).then(|| {
+        (divided.overlaps(request.range) && divided.maxt >= held_from()).then(|| {
             Notice::warning(format!(
                 "receivers of Thanos and of Farview have divided the samples from {} to {}, and the query service of Thanos skips some of \
                  these; replace it with that of Farview",

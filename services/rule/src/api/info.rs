@@ -45,7 +45,7 @@ pub(crate) fn waiting_results(
     shared: Arc<Shared>,
     board: watch::Receiver<Arc<Board>>,
 ) -> farview_member::Announcements {
-    Box::new(move || waiting::results(&board.borrow(), &shared.external, &shared))
+    Box::new(move || Some(waiting::results(&board.borrow(), &shared.external, &shared)))
 }
 
 impl RulerInfo {

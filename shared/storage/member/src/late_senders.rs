@@ -23,9 +23,12 @@ use std::time::Duration;
 
 /// Time between two looks at the announcements.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The warning while the [`Announcements`] are unknown.
+const UNREAD: &str =
+    "a receiver has not read from the bucket yet which samples have arrived too late for rules; repeat the query";
 
-/// Returns the current announcements about senders.
-pub type Announcements = Box<dyn Fn() -> Vec<SenderInfo> + Send + Sync>;
+/// Returns the current announcements about senders, or `None` until the stored ones have been read.
+pub type Announcements = Box<dyn Fn() -> Option<Vec<SenderInfo>> + Send + Sync>;
 
 #[derive(Default)]
 struct State {
@@ -55,16 +58,17 @@ impl WithLateSenders {
         let own = Arc::clone(&this);
         process.tasks.spawn("late senders", move |stop| async move {
             while stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
-                own.state.lock().iter_mut().for_each(|state| own.observe(state));
+                if let Some(state) = own.state.lock().as_mut() {
+                    own.observe(state, (own.announcements)().unwrap_or_default());
+                }
             }
             Ok(())
         });
         this
     }
 
-    fn observe(&self, state: &mut State) {
-        let (late, current): (Vec<_>, Vec<_>) =
-            (self.announcements)().into_iter().partition(|info| !info.late_backlogs.is_empty());
+    fn observe(&self, state: &mut State, announced: Vec<SenderInfo>) {
+        let (late, current): (Vec<_>, Vec<_>) = announced.into_iter().partition(|info| !info.late_backlogs.is_empty());
         let names = BTreeSet::from_iter(current.iter().map(|info| &info.name));
         state.senders.observe(&current, &names, &mut [], self.store.journal().now());
         state.late_backlogs = late;
@@ -75,11 +79,12 @@ impl WithLateSenders {
     fn notices(&self, request: &SelectRequest) -> Vec<Notice> {
         let now = self.store.journal().now();
         let mut state = self.state.lock();
-        let state = state.get_or_insert_with(|| {
-            let mut state = State::default();
-            self.observe(&mut state);
-            state
-        });
+        if state.is_none()
+            && let Some(announced) = (self.announcements)()
+        {
+            self.observe(state.insert(State::default()), announced);
+        }
+        let Some(state) = state.as_mut() else { return vec![Notice::warning(UNREAD)] };
         let gone_at = |name: &str| self.abandoned.declared_at(name);
         let mut all = Vec::new();
         for lateness in [Lateness::Behind, Lateness::Delayed, Lateness::SilentAgent, Lateness::AwaitedGap] {
