@@ -560,9 +560,10 @@ impl Deliveries {
         let mut found = Interrupted::new();
         let recorded = self.late.recorded_metrics();
         for stream in streams {
-            stream.each_interrupted(times, slots, |series| {
+            stream.each_stopped(times, slots, |series| {
                 // A ruler that writes to the receivers waits for the sender, so its results stop too.
-                if series.get(METRIC_NAME).is_some_and(|name| is_rule_result(name) || recorded.contains(name)) {
+                let is_result = |name: &str| is_rule_result(name) || recorded.contains(name);
+                if series.has_ended() || series.get(METRIC_NAME).is_some_and(is_result) {
                     return;
                 }
                 let targets = found.entry(self.sender(stream.external(), series.pairs())).or_default();

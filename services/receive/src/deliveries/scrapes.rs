@@ -45,16 +45,22 @@ fn end_of_agent(going: &[Target<'_>]) -> Option<i64> {
 /// some series of each metric, whereas relabelling drops whole metrics of a job. Metrics with a single series fit both.
 pub(super) fn is_relabelled(targets: &[&Target<'_>], end_of: impl Fn(&Target<'_>) -> Option<i64>) -> bool {
     let (behind, others): (Vec<&Target<'_>>, Vec<_>) = targets.iter().partition(|target| end_of(target).is_some());
+    let last_end = behind.iter().filter_map(|target| end_of(target)).max();
     let jobs = BTreeSet::from_iter(behind.iter().map(|target| target.job()));
     let others = others.into_iter().filter(|target| jobs.contains(target.job()));
     let mut stopped: BTreeMap<String, usize> = BTreeMap::new();
     let mut going = BTreeSet::new();
     for target in behind.into_iter().take(MAX_COMPARED).chain(others.take(MAX_COMPARED)) {
         let found = target.all_series(TimeRange::ALL);
-        for series in found.iter().filter(|series| !series.has_ended()) {
-            if Some(series.range().maxt) == end_of(target) {
+        for series in found.iter() {
+            let last = series.range().maxt;
+            // A dropped metric has no later stale markers, but all others have when a scrape fails.
+            if series.has_ended() && Some(last) <= last_end {
+                continue;
+            }
+            if Some(last) == end_of(target) {
                 *stopped.entry(series.metric_name().to_owned()).or_default() += 1;
-            } else if target.last() - series.range().maxt <= MAX_INTERVAL {
+            } else if target.last() - last <= MAX_INTERVAL {
                 going.insert(series.metric_name().to_owned());
             }
         }
@@ -144,12 +150,11 @@ pub(super) fn describe(all: &[Target<'_>], began_at_thanos: impl Fn(i64) -> Opti
     info
 }
 
-/// Reports whether a target was steady before an earlier outage.
+/// Reports whether a target was steady before an earlier outage, or in another series than that with its newest scrape.
 fn was_steady(target: &Target<'_>) -> bool {
-    target
-        .times(TimeRange::ALL)
-        .chunk_by(|a, b| b - a <= MAX_INTERVAL)
-        .any(|run| run[run.len() - 1] - run[0] >= STEADY_AFTER)
+    let is_long = |run: &[i64]| run[run.len() - 1] - run[0] >= STEADY_AFTER;
+    let mut old = target.in_each_series().into_iter().flatten().filter(|one| one.last() - one.first() >= STEADY_AFTER);
+    old.any(|series| series.times(TimeRange::ALL).chunk_by(|a, b| b - a <= MAX_INTERVAL).any(is_long))
 }
 
 /// Reports whether the next scrape of a target was due at a time, in ms.

@@ -5,8 +5,10 @@
 //!
 //! For example, a request hangs from 12:00 to 12:02. A tenth of the series stop at 12:00, while `up` goes on. Rules wait for these times.
 //!
-//! Stragglers may never go on, because of relabelling or because their agent sends no stale markers. So rules wait only for five minutes, and
-//! not again for an hour after a wait in vain. A scrape that arrives nevertheless is a [late backlog](super::late).
+//! Stragglers may never go on, for example because their agent sends no stale markers. So rules wait only for five minutes, and not again for
+//! an hour after a wait in vain. They do not wait at all if relabelling or a restart of the agent explains them. A failed scrape ends all series
+//! of a target, and not all of them return. Those are stragglers too, for which nobody waits. If a missing scrape arrives after rules have
+//! gone on, it is a [late backlog](super::late).
 //!
 //! The invariant: if the scrape of a straggler arrives more than a minute late, then rules have waited for it, a replica has delivered it
 //! before, or it is reported.
@@ -19,6 +21,7 @@ use super::times::{MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD, SEARCH_INTERVAL};
 use farview_head::SeriesRef;
 use farview_head::record::SeriesId;
 use farview_model::{METRIC_NAME, Slots, TimeRange};
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// Number of targets from which each queue of a sender has one of their series `up` and `scrape_*`.
@@ -38,8 +41,8 @@ type Stop = (i64, SeriesId);
 struct Straggler {
     /// The time of the first scrape that it lacks, in ms.
     missing: i64,
-    /// Whether relabelling explains it.
-    is_dropped: bool,
+    /// Whether nothing but a stuck queue explains it.
+    is_expected: bool,
     /// Whether rules have gone on without that scrape.
     is_passed: bool,
 }
@@ -49,23 +52,29 @@ struct Straggler {
 struct Sender {
     /// By the [key](Target::key) of their target.
     stragglers: HashMap<u64, BTreeMap<Stop, Straggler>>,
-    /// The last sample of the newest straggler that has gone on without its missing scrape, or was forgotten before its time.
+    /// The last sample of the newest expected straggler that has gone on without its missing scrape, or was forgotten before its time.
     lost_after: Option<i64>,
 }
 
 impl Sender {
     /// Returns whether it is worth waiting for its stragglers.
     fn is_reliable(&self, now: i64) -> bool {
-        let mut oldest = self.stragglers.values().filter_map(|all| all.keys().next());
-        self.lost_after.is_none() && oldest.all(|(last, _)| now - last < AWAITED_FOR)
+        let mut oldest = self.stragglers.values().filter_map(oldest_expected);
+        self.lost_after.is_none() && oldest.all(|last| now - last < AWAITED_FOR)
     }
 
     fn add(&mut self, target: u64, stop: Stop, straggler: Straggler) {
         let all = self.stragglers.entry(target).or_default();
         all.entry(stop).or_insert(straggler);
-        if all.len() > MAX_OF_TARGET {
-            self.lost_after = self.lost_after.max(all.pop_first().map(|((last, _), _)| last));
+        if all.len() > MAX_OF_TARGET
+            && let Some(((last, _), oldest)) = all.pop_first()
+        {
+            self.note_loss(last, &oldest);
         }
+    }
+
+    fn note_loss(&mut self, last: i64, straggler: &Straggler) {
+        self.lost_after = self.lost_after.max(straggler.is_expected.then_some(last));
     }
 
     /// Returns whether another replica has all series of a target for a scrape.
@@ -91,14 +100,14 @@ impl Sender {
                 }
                 let scrape = TimeRange::new(last + 1, straggler.missing);
                 if samples_of(target.stream, &id, scrape).timestamps.is_empty() {
-                    self.lost_after = self.lost_after.max(Some(last));
+                    self.note_loss(last, &straggler);
                     continue;
                 }
                 has_arrived = true;
                 if straggler.is_passed && !self.has_replica(target, targets, scrape) {
                     late_after = Some(last.min(late_after.unwrap_or(last)));
                     // The rest of a long backlog is too old for a search.
-                    if let Some(next) = missing_scrape(target, newest, now) {
+                    if let Some(next) = next_scrape(target, newest).filter(|next| now - next > QUEUE_SPREAD) {
                         self.add(target.key(), (newest, id), Straggler { missing: next, ..straggler });
                     }
                 }
@@ -110,10 +119,8 @@ impl Sender {
         (has_arrived, late_after)
     }
 
-    /// Returns the last sample of the oldest straggler of a target that relabelling does not explain.
     fn oldest(&self, target: &Target<'_>) -> Option<i64> {
-        let all = self.stragglers.get(&target.key())?;
-        all.iter().find(|(_, straggler)| !straggler.is_dropped).map(|((last, _), _)| *last)
+        oldest_expected(self.stragglers.get(&target.key())?)
     }
 
     /// Marks the stragglers of each replica that relabelling explains.
@@ -125,7 +132,7 @@ impl Sender {
                 for target in of_replica {
                     let oldest = self.oldest(target);
                     for ((last, _), straggler) in self.stragglers.get_mut(&target.key()).into_iter().flatten() {
-                        straggler.is_dropped |= Some(*last) == oldest;
+                        straggler.is_expected &= Some(*last) != oldest;
                     }
                 }
             }
@@ -133,12 +140,24 @@ impl Sender {
     }
 }
 
-/// Returns the scrape after the one at the time `last`, if it is overdue for a series. After a restart of the agent, series end without a
-/// stale marker, so a scrape after a pause does not count. Times are in ms.
-fn missing_scrape(target: &Target<'_>, last: i64, now: i64) -> Option<i64> {
+/// Returns the last sample of the oldest straggler that is expected, in ms.
+fn oldest_expected(all: &BTreeMap<Stop, Straggler>) -> Option<i64> {
+    all.iter().find(|(_, straggler)| straggler.is_expected).map(|((last, _), _)| *last)
+}
+
+/// Returns the scrape after the one at the time `last`, if there are both. Times are in ms.
+fn next_scrape(target: &Target<'_>, last: i64) -> Option<i64> {
     let [first, next, ..] = target.times(TimeRange::new(last, last + MAX_INTERVAL))[..] else { return None };
-    let is_overdue = first == last && now - next > QUEUE_SPREAD;
-    (is_overdue && next - last <= interval_of(target)? * 3 / 2).then_some(next)
+    (first == last).then_some(next)
+}
+
+/// Returns the first scrape of each recent failure of a target, with the next one that has succeeded. Times are in ms.
+fn recoveries(target: &Target<'_>, now: i64) -> BTreeMap<i64, i64> {
+    let scrapes = target.scrapes(TimeRange::new(now - WATCHED_FOR, now));
+    let changes = Vec::from_iter(scrapes.chunk_by(|a, b| a.1 == b.1).map(|run| run[0]));
+    let failures =
+        changes.array_windows().filter(|[failed, next]| failed.1 == Some(false) && now - next.0 < AWAITED_FOR);
+    failures.map(|[failed, next]| (failed.0, next.0)).collect()
 }
 
 /// Returns whether a series has all labels of a target.
@@ -201,31 +220,40 @@ impl Stragglers {
             }
         }
         let known = self.senders.values().flat_map(|sender| sender.stragglers.values()).map(BTreeMap::len);
-        let room = MAX_STRAGGLERS.saturating_sub(known.sum());
+        let mut room = MAX_STRAGGLERS.saturating_sub(known.sum());
         let mut found = BTreeMap::new();
-        let mut count = 0;
         for (stream, last_scrapes, by_name) in streams.values().filter(|(.., by_name)| !by_name.is_empty()) {
-            stream.each_interrupted(TimeRange::new(now - AWAITED_FOR + 1, now - QUEUE_SPREAD), slots, |series| {
+            stream.each_stopped(TimeRange::new(now - WATCHED_FOR + 1, now - QUEUE_SPREAD), slots, |series| {
                 let TimeRange { mint: first, maxt: last } = series.range();
+                let is_old = !series.has_ended() && now - last >= AWAITED_FOR;
                 // Most series are between two scrapes, and their labels need not be read.
-                if last_scrapes.contains(&last) || first == last || count >= room {
+                if is_old || last_scrapes.contains(&last) || first == last {
                     return;
                 }
                 let name = ["job", "instance"].map(|name| series.get(name).unwrap_or_default());
                 let own = by_name.get(&name).into_iter().flatten().filter(|(_, target)| is_of(series, target));
                 let Some((key, target)) = own.max_by_key(|(_, target)| target.series.pairs().count()) else { return };
-                let (.., ids) = found.entry((target.key(), last)).or_insert((*key, *target, Vec::new()));
+                let (.., stops) = found.entry(target.key()).or_insert((*key, *target, BTreeMap::<_, Vec<_>>::new()));
+                let ids = stops.entry((last, series.has_ended())).or_default();
                 if ids.len() < MAX_OF_SCRAPE && !is_rule_result(series.metric_name()) {
                     ids.push(series.id());
-                    count += 1;
                 }
             });
         }
-        for ((_, last), (key, target, ids)) in found {
-            let Some(missing) = missing_scrape(target, last, now) else { continue };
-            for id in ids {
-                let straggler = Straggler { missing, is_dropped: false, is_passed: false };
-                self.senders.entry(key.clone()).or_default().add(target.key(), (last, id), straggler);
+        for (key, target, stops) in found.into_values() {
+            let recoveries = LazyCell::new(|| recoveries(target, now));
+            for ((last, has_ended), ids) in stops {
+                let missing = if has_ended { recoveries.get(&last).copied() } else { next_scrape(target, last) };
+                let Some(missing) = missing.filter(|missing| now - missing > QUEUE_SPREAD) else { continue };
+                // An agent that has restarted sends no stale markers for the series that it has not seen.
+                let is_punctual = |interval: i64| missing - last <= interval * 3 / 2;
+                let is_expected =
+                    !has_ended && !target.has_started_at(missing) && interval_of(target).is_some_and(is_punctual);
+                for id in ids.into_iter().take(room) {
+                    let straggler = Straggler { missing, is_expected, is_passed: false };
+                    self.senders.entry(key.clone()).or_default().add(target.key(), (last, id), straggler);
+                    room -= 1;
+                }
             }
         }
     }

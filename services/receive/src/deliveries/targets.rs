@@ -121,6 +121,15 @@ impl<'a> Target<'a> {
         scrapes.map(|(time, value)| (time, self.up().map(|_| value > 0.0))).collect()
     }
 
+    /// Returns whether most of its series were new to its agent in the scrape at a time in ms, as after a restart.
+    pub(super) fn has_started_at(&self, time: i64) -> bool {
+        let value = |series: Option<SeriesRef<'_>>| {
+            samples_of(self.stream, &series?.id(), TimeRange::new(time, time)).values.pop()
+        };
+        let [.., samples, added] = self.all;
+        value(samples).zip(value(added)).is_some_and(|(samples, added)| added > samples / 2.0)
+    }
+
     /// Returns an ID that is the same in each round.
     pub(super) fn id(&self) -> SeriesId {
         self.id

@@ -391,15 +391,15 @@ impl Stream {
         self.content.read().series.iter().filter(is_active).count()
     }
 
-    /// Calls `each` with the series in `slots` whose last sample is in `range`, and is no stale marker. The stream is locked meanwhile.
-    pub fn each_interrupted(&self, range: TimeRange, slots: Slots, mut each: impl FnMut(SeriesRef<'_>)) {
+    /// Calls `each` with the series in `slots` whose last sample is in `range`. The stream is locked meanwhile.
+    pub fn each_stopped(&self, range: TimeRange, slots: Slots, mut each: impl FnMut(SeriesRef<'_>)) {
         /// Number of series after which writes get their turn.
         const BATCH: usize = 8_192;
         for first in (0..self.usage().series).step_by(BATCH) {
             let content = self.content.read();
             for series in content.series.iter().skip(first).take(BATCH).filter(|series| slots.contains(series.slot)) {
                 let series = series.selected();
-                if !series.has_ended && range.contains(series.range.maxt) {
+                if range.contains(series.range.maxt) {
                     each(SeriesRef { pairs: &content.index.pairs, sets: &content.sets, series: &series });
                 }
             }

@@ -14,10 +14,20 @@ struct Agent<'a> {
 
 impl Agent<'_> {
     fn send(&self, metric: &str, numbers: std::ops::Range<usize>, times: std::ops::RangeInclusive<i64>) {
+        self.send_value(metric, numbers, times, 1.0);
+    }
+
+    fn send_value(
+        &self,
+        metric: &str,
+        numbers: std::ops::Range<usize>,
+        times: std::ops::RangeInclusive<i64>,
+        value: f64,
+    ) {
         for number in numbers {
-            let number = if metric == "up" { String::new() } else { number.to_string() };
+            let number = if metric == "requests" { number.to_string() } else { String::new() };
             let labels = Labels::from_pairs([(METRIC_NAME, metric), ("job", "shop"), ("number", &number)]);
-            add_labels(self.head, self.replica, &labels, times.clone().step_by(INTERVAL as usize), 1.0);
+            add_labels(self.head, self.replica, &labels, times.clone().step_by(INTERVAL as usize), value);
         }
     }
 
@@ -25,6 +35,12 @@ impl Agent<'_> {
     fn scrape(&self, stuck: usize, times: std::ops::RangeInclusive<i64>) {
         self.send("up", 0..1, times.clone());
         self.send("requests", stuck..10, times);
+    }
+
+    /// Sends a failed scrape without the stale markers of the first `stuck` series.
+    fn fail(&self, stuck: usize, time: i64) {
+        self.send_value("up", 0..1, time..=time, 0.0);
+        self.send_value("requests", stuck..10, time..=time, f64::from_bits(STALE_NAN_BITS));
     }
 }
 
@@ -126,7 +142,13 @@ fn a_replica_answers_for_a_stuck_queue_unless_it_has_one_too() {
 fn rules_do_not_wait_for_a_dropped_metric() {
     let head = Head::new(0);
     let (agent, deliveries) = started(&head, 0);
-    assert_eq!(run(&deliveries, &[(&agent, 10)], 15..=120), [None; 8]);
+    agent.send("other", 0..1, 0..=STUCK + 10 * MINUTE);
+    assert_eq!(run(&deliveries, &[(&agent, 10)], 15..=600), [None; 40]);
+    assert_eq!(
+        run(&deliveries, &[(&agent, 10)], 615..=645).pop(),
+        Some(Some(STUCK + 10 * MINUTE)),
+        "the next queue is awaited"
+    );
 }
 
 #[test]
@@ -135,4 +157,53 @@ fn series_with_their_own_times_and_those_that_end_with_a_restart_are_not_awaited
     let (agent, deliveries) = started(&head, 0);
     agent.send("with_timestamp", 0..1, 500..=STUCK + 2 * MINUTE);
     assert_eq!(run(&deliveries, &[(&agent, 1)], 30..=240), [None; 15]);
+}
+
+#[test]
+fn series_that_end_with_a_restart_between_two_scrapes_are_not_awaited() {
+    for (added, expected) in [(1.0, Some(STUCK)), (9.0, None)] {
+        let head = Head::new(0);
+        let (agent, deliveries) = started(&head, 0);
+        for (metric, value) in [("scrape_samples_post_metric_relabeling", 9.0), ("scrape_series_added", added)] {
+            agent.send_value(metric, 0..1, STUCK..=STUCK + MINUTE, value);
+        }
+        agent.scrape(1, STUCK..=STUCK + MINUTE);
+        assert_eq!(announced(&deliveries, &head, STUCK + MINUTE).unwrap().backlog_after, expected);
+    }
+}
+
+#[test]
+fn a_failed_scrape_does_not_end_the_wait() {
+    let head = Head::new(0);
+    let (agent, deliveries) = started(&head, 0);
+    run(&deliveries, &[(&agent, 5)], 15..=60);
+    agent.fail(5, STUCK + 75_000);
+    assert_eq!(announced(&deliveries, &head, STUCK + 76_000).unwrap().backlog_after, Some(STUCK));
+    assert_eq!(run(&deliveries, &[(&agent, 5)], 90..=120), [Some(STUCK); 3]);
+}
+
+#[test]
+fn a_queue_that_is_stuck_after_failed_scrapes_is_reported() {
+    for minutes in [1, 10] {
+        let head = Head::new(0);
+        let (agent, deliveries) = started(&head, 0);
+        agent.fail(0, STUCK + INTERVAL);
+        let recovered = STUCK + minutes * MINUTE;
+        agent.send_value("up", 0..1, STUCK + 2 * INTERVAL..=recovered - INTERVAL, 0.0);
+        let second = minutes * 60;
+        // The first series never returns.
+        assert_eq!(run(&deliveries, &[(&agent, 2)], second..=second + 120), [None; 9]);
+        assert!(late_minutes(&deliveries).is_empty());
+        agent.send("requests", 1..2, recovered..=recovered + 2 * MINUTE);
+        run(&deliveries, &[(&agent, 1)], second + 135..=second + 135);
+        assert_eq!(late_minutes(&deliveries), [[20, 22 + minutes]]);
+    }
+}
+
+#[test]
+fn a_sender_is_steady_although_the_newest_scrape_is_in_a_young_series() {
+    let head = Head::new(0);
+    let (agent, deliveries) = started(&head, 0);
+    agent.send("scrape_duration_seconds", 0..1, STUCK - MINUTE..=STUCK + MINUTE);
+    assert_eq!(announced(&deliveries, &head, STUCK + MINUTE).unwrap().backlog_after, Some(STUCK));
 }
