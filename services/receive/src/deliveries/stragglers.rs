@@ -6,9 +6,11 @@
 //! For example, a request hangs from 12:00 to 12:02. A tenth of the series stop at 12:00, while `up` goes on. Rules wait for these times.
 //!
 //! Stragglers may never go on, for example because their agent sends no stale markers. So rules wait only for five minutes, and not again for
-//! an hour after a wait in vain. They do not wait at all if relabelling or a restart of the agent explains them. A failed scrape ends all series
-//! of a target, and not all of them return. Those are stragglers too, for which nobody waits. If a missing scrape arrives after rules have
-//! gone on, it is a [late backlog](super::late).
+//! an hour after a wait in vain. They do not wait for a single one, or for those that relabelling or a restart of the agent explains. If a
+//! missing scrape arrives after rules have gone on, it is a [late backlog](super::late).
+//!
+//! A failed scrape ends all series of a target. Those that do not return are stragglers too. Rules wait for them if the target has as many
+//! series as before, and no new one.
 //!
 //! The invariant: if the scrape of a straggler arrives more than a minute late, then rules have waited for it, a replica has delivered it
 //! before, or it is reported.
@@ -38,8 +40,10 @@ const MAX_STRAGGLERS: usize = 100_000;
 /// The time of the last sample of a series in ms, and its ID.
 type Stop = (i64, SeriesId);
 
+#[derive(Clone, Copy)]
 struct Straggler {
-    /// The time of the first scrape that it lacks, in ms.
+    /// The times of the last scrape for which it is complete, and of the first one that it lacks, in ms.
+    after: i64,
     missing: i64,
     /// Whether nothing but a stuck queue explains it.
     is_expected: bool,
@@ -105,10 +109,10 @@ impl Sender {
                 }
                 has_arrived = true;
                 if straggler.is_passed && !self.has_replica(target, targets, scrape) {
-                    late_after = Some(last.min(late_after.unwrap_or(last)));
+                    late_after = Some(straggler.after.min(late_after.unwrap_or(i64::MAX)));
                     // The rest of a long backlog is too old for a search.
                     if let Some(next) = next_scrape(target, newest).filter(|next| now - next > QUEUE_SPREAD) {
-                        self.add(target.key(), (newest, id), Straggler { missing: next, ..straggler });
+                        self.add(target.key(), (newest, id), Straggler { after: newest, missing: next, ..straggler });
                     }
                 }
             }
@@ -131,8 +135,8 @@ impl Sender {
             if is_relabelled(of_replica, |target| self.oldest(target)) {
                 for target in of_replica {
                     let oldest = self.oldest(target);
-                    for ((last, _), straggler) in self.stragglers.get_mut(&target.key()).into_iter().flatten() {
-                        straggler.is_expected &= Some(*last) != oldest;
+                    for (_, straggler) in self.stragglers.get_mut(&target.key()).into_iter().flatten() {
+                        straggler.is_expected &= Some(straggler.after) != oldest;
                     }
                 }
             }
@@ -140,9 +144,9 @@ impl Sender {
     }
 }
 
-/// Returns the last sample of the oldest straggler that is expected, in ms.
+/// Returns the time up to which all expected stragglers are complete, in ms.
 fn oldest_expected(all: &BTreeMap<Stop, Straggler>) -> Option<i64> {
-    all.iter().find(|(_, straggler)| straggler.is_expected).map(|((last, _), _)| *last)
+    all.values().filter(|straggler| straggler.is_expected).map(|straggler| straggler.after).min()
 }
 
 /// Returns the scrape after the one at the time `last`, if there are both. Times are in ms.
@@ -151,13 +155,29 @@ fn next_scrape(target: &Target<'_>, last: i64) -> Option<i64> {
     (first == last).then_some(next)
 }
 
-/// Returns the first scrape of each recent failure of a target, with the next one that has succeeded. Times are in ms.
-fn recoveries(target: &Target<'_>, now: i64) -> BTreeMap<i64, i64> {
+/// Describes a series without a stale marker that has its last sample at a time, in ms.
+fn interrupted(target: &Target<'_>, last: i64) -> Option<Straggler> {
+    let missing = next_scrape(target, last)?;
+    // An agent that has restarted sends no stale markers for the series that it has not seen.
+    let is_punctual = interval_of(target).is_some_and(|interval| missing - last <= interval * 3 / 2);
+    let is_expected = is_punctual && !target.has_started_at(missing);
+    Some(Straggler { after: last, missing, is_expected, is_passed: false })
+}
+
+/// Describes the series that have not returned after the recent failures of a target, by the times of their stale markers in ms.
+fn not_returned(target: &Target<'_>, now: i64) -> BTreeMap<i64, Straggler> {
     let scrapes = target.scrapes(TimeRange::new(now - WATCHED_FOR, now));
-    let changes = Vec::from_iter(scrapes.chunk_by(|a, b| a.1 == b.1).map(|run| run[0]));
-    let failures =
-        changes.array_windows().filter(|[failed, next]| failed.1 == Some(false) && now - next.0 < AWAITED_FOR);
-    failures.map(|[failed, next]| (failed.0, next.0)).collect()
+    let runs = Vec::from_iter(scrapes.chunk_by(|a, b| a.1 == b.1));
+    let mut found = BTreeMap::new();
+    for [before, failed, next] in runs.array_windows() {
+        let missing = next[0].0;
+        if failed[0].1 == Some(false) && now - missing < AWAITED_FOR {
+            let after = failed[failed.len() - 1].0;
+            let is_expected = target.has_same_series(before[before.len() - 1].0, missing);
+            found.insert(failed[0].0, Straggler { after, missing, is_expected, is_passed: false });
+        }
+    }
+    found
 }
 
 /// Returns whether a series has all labels of a target.
@@ -241,16 +261,13 @@ impl Stragglers {
             });
         }
         for (key, target, stops) in found.into_values() {
-            let recoveries = LazyCell::new(|| recoveries(target, now));
+            let not_returned = LazyCell::new(|| not_returned(target, now));
             for ((last, has_ended), ids) in stops {
-                let missing = if has_ended { recoveries.get(&last).copied() } else { next_scrape(target, last) };
-                let Some(missing) = missing.filter(|missing| now - missing > QUEUE_SPREAD) else { continue };
-                // An agent that has restarted sends no stale markers for the series that it has not seen.
-                let is_punctual = |interval: i64| missing - last <= interval * 3 / 2;
-                let is_expected =
-                    !has_ended && !target.has_started_at(missing) && interval_of(target).is_some_and(is_punctual);
+                let straggler = if has_ended { not_returned.get(&last).copied() } else { interrupted(target, last) };
+                let Some(mut straggler) = straggler.filter(|one| now - one.missing > QUEUE_SPREAD) else { continue };
+                // A queue rarely has a single series.
+                straggler.is_expected &= ids.len() > 1;
                 for id in ids.into_iter().take(room) {
-                    let straggler = Straggler { missing, is_expected, is_passed: false };
                     self.senders.entry(key.clone()).or_default().add(target.key(), (last, id), straggler);
                     room -= 1;
                 }
@@ -262,8 +279,8 @@ impl Stragglers {
     pub(super) fn note_waits(&mut self, awaited_after: impl Fn(&Key) -> Option<i64>, now: i64) {
         for (key, sender) in &mut self.senders {
             let awaited_after = awaited_after(key).unwrap_or(i64::MAX);
-            for ((last, _), straggler) in sender.stragglers.values_mut().flatten() {
-                straggler.is_passed |= now - straggler.missing > MIN_PAUSE && *last < awaited_after;
+            for straggler in sender.stragglers.values_mut().flat_map(BTreeMap::values_mut) {
+                straggler.is_passed |= now - straggler.missing > MIN_PAUSE && straggler.after < awaited_after;
             }
         }
     }

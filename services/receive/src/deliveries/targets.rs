@@ -121,13 +121,24 @@ impl<'a> Target<'a> {
         scrapes.map(|(time, value)| (time, self.up().map(|_| value > 0.0))).collect()
     }
 
-    /// Returns whether most of its series were new to its agent in the scrape at a time in ms, as after a restart.
-    pub(super) fn has_started_at(&self, time: i64) -> bool {
+    /// Returns the number of series in its scrape at a time in ms, and of those that were new to its agent, if this member can tell.
+    fn series_counts(&self, time: i64) -> Option<(f64, f64)> {
         let value = |series: Option<SeriesRef<'_>>| {
             samples_of(self.stream, &series?.id(), TimeRange::new(time, time)).values.pop()
         };
         let [.., samples, added] = self.all;
-        value(samples).zip(value(added)).is_some_and(|(samples, added)| added > samples / 2.0)
+        value(samples).zip(value(added))
+    }
+
+    /// Returns whether most of its series were new to its agent in the scrape at a time in ms, as after a restart.
+    pub(super) fn has_started_at(&self, time: i64) -> bool {
+        self.series_counts(time).is_some_and(|(samples, added)| added > samples / 2.0)
+    }
+
+    /// Returns whether a scrape is known to have the same series as the last successful one before it. Times are in ms.
+    pub(super) fn has_same_series(&self, before: i64, time: i64) -> bool {
+        let counts = self.series_counts(before).zip(self.series_counts(time));
+        counts.is_some_and(|((earlier, _), (samples, added))| samples >= earlier && added == 0.0)
     }
 
     /// Returns an ID that is the same in each round.

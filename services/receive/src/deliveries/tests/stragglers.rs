@@ -6,7 +6,7 @@ const INTERVAL: i64 = 15_000;
 /// The last scrape that the stuck queue has delivered.
 const STUCK: i64 = 20 * MINUTE;
 
-/// An agent with one target. Its metric `requests` has the series 0 to 9.
+/// An agent with one target. Its metric `requests` has the numbers 0 to 9, each with two series.
 struct Agent<'a> {
     head: &'a Head,
     replica: &'a str,
@@ -24,20 +24,21 @@ impl Agent<'_> {
         times: std::ops::RangeInclusive<i64>,
         value: f64,
     ) {
-        for number in numbers {
-            let number = if metric == "requests" { number.to_string() } else { String::new() };
-            let labels = Labels::from_pairs([(METRIC_NAME, metric), ("job", "shop"), ("number", &number)]);
+        let is_of_scrapes = targets::OF_SCRAPES.contains(&metric);
+        for series in numbers.start * 2..numbers.end * 2 {
+            let series = if is_of_scrapes { String::new() } else { series.to_string() };
+            let labels = Labels::from_pairs([(METRIC_NAME, metric), ("job", "shop"), ("series", &series)]);
             add_labels(self.head, self.replica, &labels, times.clone().step_by(INTERVAL as usize), value);
         }
     }
 
-    /// Sends scrapes without the first `stuck` series.
+    /// Sends scrapes without the first `stuck` numbers.
     fn scrape(&self, stuck: usize, times: std::ops::RangeInclusive<i64>) {
         self.send("up", 0..1, times.clone());
         self.send("requests", stuck..10, times);
     }
 
-    /// Sends a failed scrape without the stale markers of the first `stuck` series.
+    /// Sends a failed scrape without the stale markers of the first `stuck` numbers.
     fn fail(&self, stuck: usize, time: i64) {
         self.send_value("up", 0..1, time..=time, 0.0);
         self.send_value("requests", stuck..10, time..=time, f64::from_bits(STALE_NAN_BITS));
@@ -53,7 +54,7 @@ fn started(head: &Head, first: i64) -> (Agent<'_>, Deliveries) {
     (agent, deliveries)
 }
 
-/// Lets agents send the scrapes of some seconds after [`STUCK`], each without a number of series. Returns the backlog after each scrape.
+/// Lets agents send the scrapes of some seconds after [`STUCK`], each without some numbers. Returns the backlog after each scrape.
 fn run(
     deliveries: &Deliveries,
     agents: &[(&Agent<'_>, usize)],
@@ -191,12 +192,12 @@ fn a_queue_that_is_stuck_after_failed_scrapes_is_reported() {
         let recovered = STUCK + minutes * MINUTE;
         agent.send_value("up", 0..1, STUCK + 2 * INTERVAL..=recovered - INTERVAL, 0.0);
         let second = minutes * 60;
-        // The first series never returns.
+        // The first number never returns.
         assert_eq!(run(&deliveries, &[(&agent, 2)], second..=second + 120), [None; 9]);
         assert!(late_minutes(&deliveries).is_empty());
         agent.send("requests", 1..2, recovered..=recovered + 2 * MINUTE);
         run(&deliveries, &[(&agent, 1)], second + 135..=second + 135);
-        assert_eq!(late_minutes(&deliveries), [[20, 22 + minutes]]);
+        assert_eq!(late_minutes(&deliveries), [[19 + minutes, 22 + minutes]]);
     }
 }
 
@@ -206,4 +207,34 @@ fn a_sender_is_steady_although_the_newest_scrape_is_in_a_young_series() {
     let (agent, deliveries) = started(&head, 0);
     agent.send("scrape_duration_seconds", 0..1, STUCK - MINUTE..=STUCK + MINUTE);
     assert_eq!(announced(&deliveries, &head, STUCK + MINUTE).unwrap().backlog_after, Some(STUCK));
+}
+
+#[test]
+fn rules_wait_after_a_failed_scrape_if_the_target_has_the_same_series() {
+    let failed = STUCK + INTERVAL;
+    for (samples, added, expected) in [(20.0, 0.0, Some(failed)), (18.0, 0.0, None), (20.0, 2.0, None)] {
+        let head = Head::new(0);
+        let (agent, deliveries) = started(&head, 0);
+        agent.fail(0, failed);
+        let metrics = [("scrape_samples_post_metric_relabeling", 20.0, samples), ("scrape_series_added", 0.0, added)];
+        for (metric, before, after) in metrics {
+            agent.send_value(metric, 0..1, STUCK..=STUCK, before);
+            agent.send_value(metric, 0..1, failed + INTERVAL..=STUCK + MINUTE, after);
+        }
+        agent.scrape(1, failed + INTERVAL..=STUCK + MINUTE);
+        assert_eq!(announced(&deliveries, &head, STUCK + MINUTE).unwrap().backlog_after, expected);
+    }
+}
+
+#[test]
+fn a_single_series_is_only_reported() {
+    let head = Head::new(0);
+    let (agent, deliveries) = started(&head, 0);
+    let labels = Labels::from_pairs([(METRIC_NAME, "single"), ("job", "shop")]);
+    let send = |until: i64| add_labels(&head, "a", &labels, (0..=until).step_by(INTERVAL as usize), 1.0);
+    send(STUCK);
+    assert_eq!(run(&deliveries, &[(&agent, 0)], 15..=120), [None; 8]);
+    send(STUCK + 2 * MINUTE);
+    run(&deliveries, &[(&agent, 0)], 135..=135);
+    assert_eq!(late_minutes(&deliveries), [[20, 22]]);
 }
