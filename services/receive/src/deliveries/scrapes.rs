@@ -1,10 +1,10 @@
 //! Describes the progress of a sender by the scrapes of its targets.
 
 use super::rhythm::{MAX_JOBS, Rhythm, STEADY_AFTER, interval_of};
-use super::targets::Target;
+use super::targets::{Target, by_replica};
 use super::times::{BACKLOG_WITHIN, MAX_INTERVAL, MAX_SKEW, MIN_PAUSE, QUEUE_SPREAD, SCRAPE_TIMEOUT};
 use super::twins::end_of_only_replica;
-use farview_model::{Labels, TimeRange};
+use farview_model::TimeRange;
 use farview_storeapi::SenderInfo;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,10 +86,9 @@ fn end_of_queue(targets: &[&Target<'_>], now: i64) -> Option<i64> {
 /// Returns the time up to which the best replica has delivered, if that one has a queue that is stuck.
 fn stuck_at(going: &[Target<'_>], now: i64) -> Option<i64> {
     going.iter().find_map(|target| target.behind)?;
-    let mut replicas: BTreeMap<&Labels, Vec<&Target<'_>>> = BTreeMap::new();
-    going.iter().for_each(|target| replicas.entry(target.stream.external()).or_default().push(target));
+    let replicas = by_replica(going);
     let last = going.iter().map(Target::last).max()?;
-    let running = replicas.values().filter(|all| all.iter().any(|target| last - target.last() <= MIN_PAUSE));
+    let running = replicas.iter().filter(|all| all.iter().any(|target| last - target.last() <= MIN_PAUSE));
     running.map(|all| end_of_queue(all, now)).collect::<Option<Vec<_>>>()?.into_iter().max()
 }
 

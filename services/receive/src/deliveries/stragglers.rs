@@ -18,7 +18,7 @@
 use super::is_rule_result;
 use super::rhythm::interval_of;
 use super::scrapes::is_relabelled;
-use super::targets::{Key, Target, Targets, samples_of};
+use super::targets::{Key, Target, Targets, by_replica, samples_of};
 use super::times::{MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD, SEARCH_INTERVAL};
 use farview_head::SeriesRef;
 use farview_head::record::SeriesId;
@@ -129,10 +129,8 @@ impl Sender {
 
     /// Marks the stragglers of each replica that relabelling explains.
     fn note_relabelling(&mut self, targets: &[Target<'_>]) {
-        let mut replicas: BTreeMap<_, Vec<&Target<'_>>> = BTreeMap::new();
-        targets.iter().for_each(|target| replicas.entry(target.stream.external()).or_default().push(target));
-        for of_replica in replicas.values() {
-            if is_relabelled(of_replica, |target| self.oldest(target)) {
+        for of_replica in by_replica(targets) {
+            if is_relabelled(&of_replica, |target| self.oldest(target)) {
                 for target in of_replica {
                     let oldest = self.oldest(target);
                     for (_, straggler) in self.stragglers.get_mut(&target.key()).into_iter().flatten() {

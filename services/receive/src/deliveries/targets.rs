@@ -48,6 +48,13 @@ pub(super) struct Target<'a> {
     last: i64,
 }
 
+/// Returns the targets of each replica of a sender.
+pub(super) fn by_replica<'t, 'a>(all: &'t [Target<'a>]) -> Vec<Vec<&'t Target<'a>>> {
+    let mut replicas: BTreeMap<&Labels, Vec<&Target<'a>>> = BTreeMap::new();
+    all.iter().for_each(|target| replicas.entry(target.stream.external()).or_default().push(target));
+    replicas.into_values().collect()
+}
+
 /// Returns the times of the scrapes of each replica of a sender.
 pub(super) fn replica_times<'a>(all: &[Target<'a>]) -> BTreeMap<&'a Labels, TimeRange> {
     let mut replicas: BTreeMap<&Labels, TimeRange> = BTreeMap::new();
