@@ -13,7 +13,7 @@
 //! series as before, and no new one.
 //!
 //! The invariant: if the scrape of a straggler arrives more than a minute late, then rules have waited for it, a replica has delivered it
-//! before, or it is reported.
+//! before, or it is reported. That holds for an hour after its last sample. A member that starts finds only those of the last five minutes.
 
 use super::is_rule_result;
 use super::rhythm::interval_of;
