@@ -480,6 +480,49 @@ async fn senders_and_queries_are_told_that_the_bucket_is_away() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_backlog_of_a_refused_sender_outlasts_the_loss_of_the_disk_or_of_the_query_service() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let server = s3(dir).await;
+    let write = free().unwrap();
+    let url = format!("http://{write}");
+    let disk = dir.join("disk");
+    let args = [
+        format!("--objstore.config={}", server.yaml("bucket")),
+        format!("--tsdb.path={}", disk.display()),
+        format!("--remote-write.address={write}"),
+        "--farview.journal-timeout=2s".to_owned(),
+    ];
+    let mut receiver = start(dir, "receive", &args).await;
+    let mut query = start(dir, "query", &[format!("--endpoint={}", receiver.grpc)]).await;
+    let has_backlog = |answer: &Answer| answer.warnings().iter().any(|text| text.contains("it has a backlog"));
+    push(&url, now() - 1_000).await;
+    server.inject(|_, _| Some(Fault::Refuse(500, None)));
+    let refused = now();
+    assert_eq!(try_push(&url, refused, Duration::from_secs(60)).await.unwrap().status(), 503);
+    query.until(COUNT, &[], "the backlog", has_backlog).await.unwrap();
+    for keeps_disk in [false, true] {
+        farview_testkit::until("the file", async || disk.join("farview-backlogs.json").exists()).await;
+        receiver.kill().await.unwrap();
+        server.heal();
+        if keeps_disk {
+            query.kill().await.unwrap();
+            query.restart().unwrap();
+            query.ready().await.unwrap();
+        } else {
+            std::fs::remove_dir_all(&disk).unwrap();
+            query.until(COUNT, &[], "the receiver is missing", |answer| count(answer) == 0).await.unwrap();
+        }
+        receiver.restart().unwrap();
+        let answer = query.until(COUNT, &[], "the samples", |answer| count(answer) == SERIES).await.unwrap();
+        assert!(has_backlog(&answer), "{keeps_disk} {answer:?}");
+    }
+    push(&url, refused).await;
+    push(&url, now()).await;
+    query.until(COUNT, &[], "all samples", |answer| count(answer) == 3 * SERIES && !has_backlog(answer)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_sample_is_lost_while_the_bucket_is_away() {
     let dir = tempfile::tempdir().unwrap();
     let server = s3(dir.path()).await;

@@ -89,6 +89,32 @@ async fn an_alert_ends_beside_a_silent_agent_only_if_a_running_one_answers_for_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_alert_on_a_stuck_queue_goes_on_although_rules_do_not_wait_for_it() {
+    const RULES: &str =
+        "groups: [{name: a, query_offset: 1m, rules: [{alert: Hot, expr: 'last_over_time(hot[40s])'}]}]";
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let mut flags = rule_arguments(dir.path(), RULES, &inbox);
+    flags.push("--no-farview.compaction".to_owned());
+    let (_all, url) = crate::receive::start_all(dir.path(), &Vec::from_iter(flags.iter().map(String::as_str))).await;
+    // The samples leave the range in 25 to 40 seconds.
+    let end = (now() - 60_000) / 15_000 * 15_000;
+    let until = |last: i64| scrapes(end - 30 * 60_000, last).into_iter().map(|time| (time, 1.0));
+    let mut pushed = Vec::from_iter(["stuck", "own-times"].map(|node| series("", "up", node, until(end + 6 * 60_000))));
+    pushed.extend([
+        // Another series has stopped long before.
+        series("", "other", "stuck", until(end - 3 * 60_000)),
+        series("", "hot", "stuck", until(end)),
+        series("", "hot", "own-times", until(end).map(|(time, value)| (time + 1, value))),
+    ]);
+    push(&url, &pushed).await;
+    let is_end = |alert: &Received| alert.labels["instance"] == "own-times" && !alert.is_firing();
+    let after = arrival(&inbox, "Hot", 0, is_end).await.arrived;
+    let alert = arrival(&inbox, "Hot", after, |alert: &Received| alert.labels["instance"] == "stuck").await;
+    assert!(alert.is_firing() && alert.annotations["missing_data"].to_string().contains("west"), "{alert:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_backlog_of_an_agent_without_a_replica_label_corrects_the_alerts() {
     const RULES: &str = "groups: [{name: a, query_offset: 3m, rules: [
         {alert: Hot, expr: 'last_over_time(hot[40s]) > 0'},

@@ -4,7 +4,7 @@ pub struct InfoRequest {
     /// Asks a store of Farview to list its bucket, unless it has done so after this time, in Unix ms. Other servers ignore this field.
     #[prost(int64, tag = "1000")]
     pub farview_list_after: i64,
-    /// Asks a receiver of Farview to store and announce these entries about late backlogs. Other servers ignore this field.
+    /// Asks a receiver of Farview to store and announce these entries about backlogs. Other servers ignore this field.
     #[prost(message, repeated, tag = "1001")]
     pub farview_late_backlogs: ::prost::alloc::vec::Vec<FarviewSender>,
     /// Asks a receiver, ruler or query service of Farview to keep and announce these entries. Other servers ignore this field.
@@ -245,6 +245,22 @@ pub struct FarviewSender {
     /// The last scrape of the agent that has fallen silent last.
     #[prost(int64, optional, tag = "15")]
     pub last_silence: ::core::option::Option<i64>,
+    /// Set while it has a backlog because requests were refused.
+    #[prost(message, optional, tag = "16")]
+    pub refused: ::core::option::Option<FarviewRefusedSamples>,
+}
+/// The samples that a receiver has refused for the time being. Times are in Unix ms.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FarviewRefusedSamples {
+    /// The time of the first refusal.
+    #[prost(int64, tag = "1")]
+    pub began: i64,
+    /// The time of the last refused sample.
+    #[prost(int64, tag = "2")]
+    pub until: i64,
+    /// The age of the samples in the first refused request, in ms.
+    #[prost(int64, tag = "3")]
+    pub usual_delay: i64,
 }
 /// A selector of a rule.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -8,6 +8,7 @@
 //! Farview and back, and `unseen` finds the receivers and rulers that only the bucket tells of. `partitions` and `hash_shards` do that for stores.
 //! `empty_volumes` keeps the samples missing that a receiver of Thanos has lost, and `stored_volumes` does that beyond a restart.
 //! `unwatched_volumes` tells where neither of them can know of a loss. `out_of_order` finds the samples that such a receiver does not announce.
+//! `refusals` keeps the backlogs of senders while receivers are replaced.
 //! `late_backlogs` names the results of rules that were stored before a sender had delivered, and `returns` does that for data that were declared gone.
 //!
 //! The ledger does no I/O and reads no clock, so that simulations can use it.
@@ -28,6 +29,7 @@ mod out_of_order;
 mod partitions;
 mod pseudonym;
 mod record;
+mod refusals;
 mod returns;
 mod rulers;
 mod senders;
@@ -149,6 +151,7 @@ pub struct Ledger {
     used_volumes: BTreeSet<stored_volumes::VolumeKey>,
     /// By their names.
     senders: farview_storeapi::lateness::Senders,
+    refusals: refusals::Refusals,
     /// The senders whose backlogs came too late for rules, as the receivers announce them.
     late_backlogs: Vec<farview_storeapi::SenderInfo>,
     /// The last result of [`Self::find_derived_results`].
@@ -193,6 +196,7 @@ impl Ledger {
             recorded_volumes: BTreeMap::new(),
             used_volumes: BTreeSet::new(),
             senders: Default::default(),
+            refusals: BTreeMap::new(),
             late_backlogs: Vec::new(),
             derived_results: BTreeMap::new(),
             expect_for,

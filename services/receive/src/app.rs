@@ -1,6 +1,7 @@
 //! Builds the receiver from its parts.
 
 use crate::config::{Config, JournalFlags, LimitFlags, TenantFlags, WriteFlags};
+use crate::deliveries::BacklogFile;
 use crate::grpc::WriteService;
 use crate::info::{COMPONENT, ReceiverInfo, all_senders};
 use crate::intake::Rules;
@@ -136,7 +137,8 @@ async fn join(
 }
 
 /// Follows the senders, and compares the series with the limits and the labels with those of the other members, until it is dropped.
-async fn watch(receiver: Arc<Receiver>, labels: CommonLabels) {
+async fn watch(receiver: Arc<Receiver>, labels: CommonLabels, backlogs: BacklogFile) {
+    let backlogs = Arc::new(parking_lot::Mutex::new(backlogs));
     let mut logged = None;
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -149,9 +151,11 @@ async fn watch(receiver: Arc<Receiver>, labels: CommonLabels) {
             let _ = tokio::time::timeout(Duration::from_secs(5), receiver.journal.close_early(time, &explosions)).await;
         }
         let receiver = Arc::clone(&receiver);
+        let backlogs = Arc::clone(&backlogs);
         let round = move || {
             let Receiver { journal, deliveries, admission, rules, metrics, .. } = &*receiver;
             receiver.follow_senders();
+            backlogs.lock().update(deliveries);
             metrics.last_late_backlog.set(deliveries.late.last_arrival().unwrap_or(0) / 1_000);
             admission.round(journal, &rules.tenants);
         };
@@ -320,7 +324,8 @@ impl farview_bootstrap::App for App {
             pod: config.members.services.is_empty().then(|| shards.info().member),
         };
         let rules = Arc::clone(&receiver.rules);
-        let watching = watch(Arc::clone(&receiver), labels.clone());
+        let backlogs = BacklogFile::read(&config.journal.path, &receiver.deliveries);
+        let watching = watch(Arc::clone(&receiver), labels.clone(), backlogs);
         process.tasks.spawn("tenants", move |stop| async move {
             stop.run_until_cancelled(futures::future::join3(rules.tenants.watch(), metrics.forget_tenants(), watching))
                 .await;

@@ -1,7 +1,7 @@
 //! Finds out up to which time each sender has delivered, so that query services can tell a late sample from one that does not exist.
 //!
 //! A sender is a tenant and the values of some labels, such as `cluster`. Two things show that its samples are outstanding. A steady sender
-//! has sent `up` for 15 minutes, and is expected to go on. And a sender whose request was refused has a backlog, until some series of that
+//! has sent `up` for 15 minutes, and is expected to go on. And a sender whose request was [refused](refusals) has a backlog, until some series of that
 //! request have reached the present.
 //!
 //! Both are read from the series in memory, so it does not matter which member gets the requests. Each member announces what its own slots
@@ -24,6 +24,7 @@ mod newcomers;
 mod origins;
 mod outage;
 mod progress;
+mod refusals;
 mod rhythm;
 mod rulers;
 mod scrapes;
@@ -38,7 +39,7 @@ mod waits;
 
 use crate::config::TenantFlags;
 use clocks::FastClocks;
-use farview_head::record::{self, RecordWriter, SeriesId};
+use farview_head::record;
 use farview_head::{Head, SeriesRef, Stream};
 use farview_journal::{Journal, JournalError};
 use farview_model::{Labels, METRIC_NAME, Slots, TimeRange};
@@ -48,6 +49,8 @@ use newcomers::Newcomers;
 use origins::Origins;
 use outage::{Interrupted, LastSamples, Outage};
 use parking_lot::Mutex;
+use refusals::Backlog;
+pub(crate) use refusals::BacklogFile;
 use silences::Silence;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -55,15 +58,11 @@ use std::time::Duration;
 use stopped::Stopped;
 use stragglers::Stragglers;
 use targets::{Key, ScrapeSeries, Target, Targets};
-use times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD, SEARCH_INTERVAL};
+use times::{MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD, SEARCH_INTERVAL};
 use twins::{AwaitedTwin, Twins};
 use unseen::Unseen;
 use waits::Waits;
 
-/// A sender has caught up if its samples are at most this much older than they were before the refusal, in ms.
-const CAUGHT_UP_WITHIN: i64 = 5_000;
-/// Time without progress after which a backlog is over if the refused samples have arrived, in ms.
-const IDLE_FOR: i64 = 20_000;
 /// The labels of `up` that tell servers with different targets apart.
 const SHARD_LABELS: [&str; 3] = ["prometheus", "prometheus_shard", AMBIGUOUS_LABEL];
 /// The targets of a database may have this label too.
@@ -81,36 +80,6 @@ pub(crate) struct Sampled {
     pub(crate) key: Vec<u8>,
     /// The times of its samples.
     pub(crate) times: TimeRange,
-}
-
-/// The samples that a sender has kept after a refusal. Times are in ms.
-struct Backlog {
-    /// Some of its series, with their external labels.
-    series: BTreeSet<(Labels, SeriesId)>,
-    /// The time of the first refusal.
-    began: i64,
-    /// The age of its samples when the first request was refused.
-    usual_delay: i64,
-    /// The time of the last refused sample.
-    refused_until: i64,
-    arrived_until: i64,
-    /// The time of the last refusal or progress.
-    active: i64,
-}
-
-impl Backlog {
-    /// Reads the progress. Returns whether samples are still outstanding.
-    fn update(&mut self, head: &Head, now: i64) -> bool {
-        let last = self.series.iter().filter_map(|(external, id)| head.stream(external)?.last_sample(id)).max();
-        if let Some(last) = last.filter(|last| *last > self.arrived_until) {
-            self.arrived_until = last;
-            self.active = now;
-        }
-        match self.arrived_until >= self.refused_until {
-            true => now - self.arrived_until > self.usual_delay + CAUGHT_UP_WITHIN && now - self.active < IDLE_FOR,
-            false => now - self.active < DROPPED_AFTER,
-        }
-    }
 }
 
 /// The labels of the series of silent agents that have their own value for a label of their sender.
@@ -188,31 +157,6 @@ impl Deliveries {
         Vec::from_iter(values.chain(number.as_deref())).join("-")
     }
 
-    /// Records a request that arrived at a time and was refused or held up. This member holds the series of `slots`.
-    pub(crate) fn note_backlog(&self, series: Vec<Sampled>, slots: Slots, arrived: i64, now: i64) {
-        let mut backlogs = self.backlogs.lock();
-        for Sampled { external, key, times } in series.into_iter().filter(|_| self.sender_labels.is_some()) {
-            let sender = self.sender(&external, record::labels(&key).unwrap_or_default().iter());
-            let has_room = backlogs.len() < MAX_SENDERS || backlogs.contains_key(&sender);
-            if !has_room || !slots.contains(RecordWriter::new(&external).slot(&key)) {
-                continue;
-            }
-            let backlog = backlogs.entry(sender).or_insert(Backlog {
-                series: BTreeSet::new(),
-                began: now,
-                usual_delay: (arrived - times.maxt).max(0),
-                refused_until: times.maxt,
-                arrived_until: times.mint - 1,
-                active: now,
-            });
-            backlog.active = now;
-            if backlog.series.len() < MAX_FOLLOWED {
-                backlog.refused_until = backlog.refused_until.max(times.maxt);
-                backlog.series.insert((external, record::id(&key)));
-            }
-        }
-    }
-
     /// Records a request if this member is starting. Afterwards its series would no longer show that they were late.
     pub(crate) fn note_early(&self, series: &[Sampled]) {
         if !self.is_starting() {
@@ -261,7 +205,7 @@ impl Deliveries {
         let mut targets = self.targets(&found, now);
         let ahead = self.clocks.lock().remove_from(&mut targets, now);
         targets.values_mut().for_each(|all| targets::note_silent_replicas(all));
-        let mut late = self.stragglers.lock().update(&mut targets, slots, now);
+        let mut late = self.follow_stragglers(&mut targets, slots, now);
         let scraping: BTreeSet<_> = targets.keys().filter(|(_, shard)| shard != PROBES).map(|key| &key.0).collect();
         let named = |key: &Key, info| SenderInfo { name: self.name(key), labels: key.0.clone(), ..info };
         let describe = |(labels, shard): &Key, all| match shard == PROBES && scraping.contains(labels) {
@@ -288,22 +232,23 @@ impl Deliveries {
                 self.follow_stopped_targets(info, &targets[key], newest, now);
                 self.add_labels_of_silent_agents(info, &targets[key], slots, now);
             }
+            let new = self.stragglers.lock().announce(key, info, &targets[key], now);
+            self.late.watch_stragglers(info, new, now);
             self.awaited_twins.lock().extend(twin.map(|twin| (info.name.clone(), twin)));
         }
         let silent = senders.values().filter(|info| info.unanswered_since.is_some());
         let silent = BTreeSet::from_iter(silent.map(|info| &info.name));
         self.silent_labels.lock().retain(|name, _| silent.contains(name));
         self.note_waits(&senders, now);
-        let mut backlogs = self.backlogs.lock();
-        backlogs.retain(|_, backlog| backlog.update(head, now));
-        for (labels, backlog) in backlogs.iter() {
+        self.update_backlogs(head, slots, now);
+        for (labels, backlog) in self.backlogs.lock().iter() {
             let info = senders
                 .entry((labels.clone(), String::new()))
                 .or_insert_with_key(|key| named(key, SenderInfo::default()));
+            info.refused = Some(backlog.refused);
             info.is_backlog_new = false;
             info.backlog_after = Some(backlog.arrived_until.min(info.backlog_after.unwrap_or(i64::MAX)));
         }
-        drop(backlogs);
         self.add_other_tenants(&mut senders);
         let of_rulers = streams.iter().flat_map(|stream| self.follow_rulers(stream, slots, now)).take(MAX_SENDERS);
         *self.announced.lock() = (senders.values().cloned().chain(of_rulers).collect(), slots);
@@ -311,6 +256,15 @@ impl Deliveries {
         for (sender, after) in late.into_iter().filter_map(|(key, after)| Some((senders.get(&key)?, after))) {
             self.late.report(sender, after, now);
         }
+    }
+
+    /// Marks the targets whose stragglers are awaited. Returns the late backlogs of stragglers, each with the time before it.
+    fn follow_stragglers(&self, targets: &mut Targets<'_>, slots: Slots, now: i64) -> Vec<(Key, i64)> {
+        let mut stragglers = self.stragglers.lock();
+        for (key, all) in targets.iter().take(MAX_SENDERS) {
+            self.late.end_stragglers(&self.name(key), |stored| stragglers.restore(key, all, stored));
+        }
+        stragglers.update(targets, slots, now)
     }
 
     /// Records since when rules wait for each sender.
@@ -338,7 +292,7 @@ impl Deliveries {
         let waits = self.waits.lock();
         let mut found = Vec::new();
         for (key @ (labels, _), info) in senders {
-            let refused_since = self.backlogs.lock().get(labels).map(|backlog| backlog.began);
+            let refused_since = self.backlogs.lock().get(labels).map(|backlog| backlog.refused.began);
             let sender = newcomers::Sender {
                 targets: &targets[key],
                 is_steady: info.is_steady,

@@ -62,8 +62,10 @@ impl Info for ReceiverInfo {
     async fn info(&self, request: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
         let Receiver { journal, rules, deliveries, .. } = &*self.receiver;
         let request = request.into_inner();
-        for entry in request.farview_late_backlogs {
-            deliveries.late.adopt(&SenderInfo::from_proto(entry), journal.now());
+        let mut has_new_backlog = false;
+        for entry in request.farview_late_backlogs.into_iter().map(SenderInfo::from_proto) {
+            deliveries.late.adopt(&entry, journal.now());
+            has_new_backlog |= deliveries.resume_backlog(&entry);
         }
         let mut shards = self.shards.info();
         // Without the stored late backlogs, results of rules would look complete, and rulers would read them without corrections.
@@ -74,7 +76,7 @@ impl Info for ReceiverInfo {
             shards.slots = Slots::default();
         }
         // Slots that are announced without their senders would hide that one of them is silent.
-        if deliveries.announced(shards.slots).is_none() {
+        if has_new_backlog || deliveries.announced(shards.slots).is_none() {
             let receiver = Arc::clone(&self.receiver);
             let round = move || receiver.follow_senders();
             tokio::task::spawn_blocking(round).await.map_err(|error| Status::internal(error.to_string()))?;

@@ -52,7 +52,7 @@ fn stored_results(entries: &[SenderInfo]) -> impl Iterator<Item = (&str, Option<
 }
 
 impl Ledger {
-    /// Returns the entries about late backlogs that the endpoint at an address should store, if it is a receiver.
+    /// Returns the entries about backlogs that the endpoint at an address should take over, if it is a receiver.
     pub(crate) fn unstored_backlogs(&self, address: &str) -> Vec<SenderInfo> {
         let is_receiver = |info: &EndpointInfo| info.role() == Role::Receive && info.is_journal_member();
         let Some((_, info)) = self.present.get(address).filter(|(_, info)| is_receiver(info)) else {
@@ -67,6 +67,7 @@ impl Ledger {
         let endpoints = self.late_backlogs.iter().filter(|info| SenderInfo::address_in(&info.name).is_some());
         let mut all = Vec::from_iter(self.returned_endpoints().chain(endpoints.cloned()));
         all.retain(|sender| !sender.late_backlogs.iter().all(|times| is_stored(&sender.name, times)));
+        all.extend(self.refusals_for(info).cloned());
         if info.senders.iter().all(|sender| sender.late_backlogs.is_empty()) {
             return all;
         }

@@ -1,6 +1,6 @@
 //! The senders of pushed samples. One that is [silent or behind](farview_storeapi::lateness) is a missing source, like an endpoint that is away.
 
-use super::{EndpointCriteria, Ledger, Missing};
+use super::{EndpointCriteria, Ledger, Missing, refusals};
 use farview_facts::ruler::PROBE_METRIC;
 use farview_model::time::unix_millis;
 use farview_model::{Labels, METRIC_NAME, TimeRange, metric_of};
@@ -13,6 +13,7 @@ impl Ledger {
     /// Updates the senders with the announcements of the available receivers.
     pub(super) fn observe_senders(&mut self, now: SystemTime) {
         let now = unix_millis(now);
+        self.observe_refusals(now);
         let all = self.present.values().flat_map(|(record, info)| self.unreplicated(record, &info.senders));
         let receivers = self.present.values().filter(|(record, _)| record.role() == Role::Receive);
         let of_receivers = BTreeSet::from_iter(receivers.flat_map(|(_, info)| &info.senders).map(|info| &info.name));
@@ -20,7 +21,8 @@ impl Ledger {
         self.late_backlogs = late.into_iter().cloned().collect();
         self.late_backlogs.sort_by(|a, b| (&a.name, &a.labels, a.reach).cmp(&(&b.name, &b.labels, b.reach)));
         self.late_backlogs.dedup();
-        let current = current.into_iter().filter(|_| !self.expect_for.is_zero());
+        let kept = refusals::unannounced(&self.refusals).map(|(_, sender)| sender);
+        let current = current.into_iter().chain(kept).filter(|_| !self.expect_for.is_zero());
         self.senders.observe(current, &of_receivers, &mut self.abandoned, now);
         self.forget_senders_of_thanos();
         self.late_backlogs.extend(Vec::from_iter(self.returned_endpoints()));
@@ -43,6 +45,7 @@ impl Ledger {
                     .all(|other| other.name != name || !other.late_backlogs.is_empty())
         };
         for name in self.senders.forget(has_gone_back) {
+            self.refusals.retain(|(_, sender), _| *sender != name);
             tracing::info!(name, "a sender is no longer expected, because only receivers of Thanos have its tenant");
         }
     }

@@ -14,6 +14,7 @@
 //! The invariant: the times of a late backlog are never forgotten. Beyond a limit, they are joined with those of the next one.
 
 use super::silences::{Compared, Silence};
+use super::stragglers::StoredStraggler;
 use super::targets::Target;
 use farview_journal::LATE_BACKLOGS;
 use farview_model::{Labels, Slots, TimeRange};
@@ -32,7 +33,7 @@ const REPORTED_FOR: i64 = 3 * 3_600_000;
 const MAX_SENDERS: usize = 1_000;
 /// Number of entries from which new silences and the entries of query services are ignored.
 const MAX_ENTRIES: usize = 10_000;
-/// Maximum number of gaps, of silences and of late backlogs, of a sender.
+/// Maximum number of gaps, of silences, of stragglers and of late backlogs, of a sender.
 const MAX_TIMES: usize = 64;
 /// Maximum number of metric names in the entry [`RESULTS`].
 const MAX_RESULTS: usize = 5_000;
@@ -72,6 +73,8 @@ struct Sender {
     gaps: Vec<Missed>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     silences: Vec<Silence>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    stragglers: Vec<StoredStraggler>,
     /// For each late backlog, the time of the scrape before it and the time of its arrival, in ms.
     late: Vec<(i64, i64)>,
     /// In the entry [`RESULTS`], the metrics for which a ruler has waited.
@@ -92,6 +95,10 @@ impl Sender {
         self.silences.retain(|silence| now - silence.until < WATCHED_FOR);
         Silence::join(&mut self.silences);
         self.silences.truncate(MAX_TIMES);
+        self.stragglers.retain(|straggler| now.saturating_sub(straggler.last) < WATCHED_FOR);
+        self.stragglers.sort_by(|a, b| b.cmp(a));
+        self.stragglers.dedup_by(|a, b| a.is_same(b));
+        self.stragglers.truncate(MAX_TIMES);
         self.late.sort_unstable();
         self.late.dedup_by(|next, kept| {
             let overlaps = next.0 <= kept.1;
@@ -115,7 +122,7 @@ impl Sender {
     }
 
     fn is_watched(&self) -> bool {
-        !self.gaps.is_empty() || !self.silences.is_empty()
+        !self.gaps.is_empty() || !self.silences.is_empty() || !self.stragglers.is_empty()
     }
 
     fn times(&self) -> impl Iterator<Item = TimeRange> {
@@ -133,6 +140,7 @@ fn add(all: &mut Senders, others: Senders, now: i64) {
         own.other_labels.extend(other.other_labels);
         own.gaps.extend(other.gaps);
         own.silences.extend(other.silences);
+        own.stragglers.extend(other.stragglers);
         own.late.extend(other.late);
         own.metrics.extend(other.metrics);
         for (metric, reach) in other.reaches {
@@ -184,6 +192,24 @@ impl LateBacklogs {
         silences.truncate(MAX_TIMES);
         if silences != known {
             self.start_watching(sender, Sender { silences, ..Sender::default() }, now);
+        }
+    }
+
+    /// Watches some series of a sender that lack scrapes.
+    pub(super) fn watch_stragglers(&self, sender: &SenderInfo, stragglers: Vec<StoredStraggler>, now: i64) {
+        if !stragglers.is_empty() {
+            self.start_watching(sender, Sender { stragglers, ..Sender::default() }, now);
+        }
+    }
+
+    /// Stops watching those stragglers of a sender for which `has_gone_on` returns true.
+    pub(super) fn end_stragglers(&self, name: &str, mut has_gone_on: impl FnMut(&StoredStraggler) -> bool) {
+        let State { senders, is_stored, .. } = &mut *self.state.lock();
+        for straggler in senders.get_mut(name).into_iter().flat_map(|sender| &mut sender.stragglers) {
+            if !straggler.is_over && has_gone_on(straggler) {
+                straggler.is_over = true;
+                *is_stored = false;
+            }
         }
     }
 

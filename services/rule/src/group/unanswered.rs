@@ -8,7 +8,7 @@
 //! markers. At 12:05 they leave the lookback. The alert goes on until they resume, or until answers no longer mention the agent. An alert
 //! that has [ended too early](super::early_ends) is reopened.
 //!
-//! When the agent delivers its backlog, [`super::late_backlogs`] corrects the alerts.
+//! Receivers announce a stuck queue in the same way if rules do not wait for it. When the agent delivers its backlog, [`super::late_backlogs`] corrects the alerts.
 //!
 //! The invariant: beside a silent agent, an alert ends only if each series that it has read has a newer sample, or was ended by a running
 //! agent for another reason than a failed scrape.
@@ -32,6 +32,8 @@ const OVERDUE_AFTER: i64 = 30_000;
 const LAST_SCRAPE_WITHIN: i64 = 3 * 60_000;
 /// Maximum time for which an alert is kept after its series have resumed, in ms. Rates need two samples, and recorded series an evaluation.
 const MAX_GRACE: i64 = 2 * 60_000;
+/// Maximum number of later stops that one search compares with the scrapes.
+const MAX_COMPARED: usize = 16;
 const TARGET_LABELS: [&str; 2] = ["job", "instance"];
 
 /// Returns the alerts that may have ended before a silence was known. `t` is the time of the evaluation, in ms.
@@ -96,6 +98,7 @@ pub(super) async fn keep(
         let search = Search {
             sender: &sender,
             since,
+            alerts: alerts.iter().map(|alert| alert.labels.clone()).collect(),
             labels: common.with(&sender.labels),
             times: TimeRange::new(from, t - offset + if is_ahead { OVERDUE_AFTER } else { 0 }),
         };
@@ -207,6 +210,8 @@ struct Search<'a> {
     sender: &'a Pattern,
     /// The beginning of the silence.
     since: i64,
+    /// The labels of the alerts that are in doubt.
+    alerts: Vec<Labels>,
     /// The labels of the wanted series.
     labels: Labels,
     /// The times at which they may have stopped, up to that of the query.
@@ -218,25 +223,31 @@ impl Search<'_> {
     async fn run(&self, scope: &Scope, rules: &Rules<'_>) -> Option<BTreeMap<Pattern, Vec<i64>>> {
         let mut found: BTreeMap<Pattern, Vec<i64>> = BTreeMap::new();
         let lookback = self.times.maxt - self.times.mint + 2 * OVERDUE_AFTER;
+        // The alerts on the series that have stopped later, by that time and their target.
+        let mut later: BTreeMap<(i64, Labels), BTreeSet<Pattern>> = BTreeMap::new();
         for selector in rules.selectors() {
-            let text = self.query(selector, lookback);
-            let query =
-                Query { lookback, resolution: Some(0), ..Query::instant("silent_agent", &text, self.times.maxt) };
-            let answer = scope.shared.client.query(query).await;
-            let answer = answer
-                .inspect_err(|error| tracing::warn!(%error, "cannot search for the series of a silent agent"))
-                .ok()?;
-            for sample in answer.samples {
-                found
-                    .entry(rules.results_of(&sample.labels, self.sender))
-                    .or_default()
-                    .push((sample.value * 1_000.0) as i64);
+            for (labels, time) in times_of(scope, &self.query(selector, lookback), self.times.maxt, lookback).await? {
+                let results = rules.results_of(&labels, self.sender);
+                if time >= 0 {
+                    found.entry(results).or_default().push(time);
+                } else if self.alerts.iter().any(|alert| results.matches(alert)) {
+                    let target = labels.only(|name| TARGET_LABELS.contains(&name));
+                    later.entry((-time, target)).or_default().insert(results);
+                }
+            }
+        }
+        // Another queue may have got stuck since. Its series have the times of their scrapes.
+        for ((time, target), results) in later.into_iter().rev().take(MAX_COMPARED) {
+            let text = format!("timestamp({})", narrowed(UP, &target.with(&self.sender.labels)));
+            if times_of(scope, &text, time, OVERDUE_AFTER).await?.iter().any(|(_, scrape)| *scrape == time) {
+                results.into_iter().for_each(|results| found.entry(results).or_default().push(time));
             }
         }
         Some(found)
     }
 
     /// Returns a query for the time at which each series has stopped. With its long `lookback`, only a stale marker hides a series.
+    /// The time is negative if it is neither that of the silence nor that of the end of its target.
     fn query(&self, selector: &str, lookback: i64) -> String {
         let series = narrowed(selector, &self.labels);
         let up = narrowed(UP, &self.sender.labels);
@@ -249,6 +260,15 @@ impl Search<'_> {
         let last_success =
             format!("max by (job, instance) (max_over_time(timestamp({up} == 1)[{lookback}ms:15s]) and {up} == 0)");
         let ended = format!("present_over_time({series}[{lookback}ms]) unless timestamp({series}) >= {overdue}");
-        format!("({silent}) or ({ended}) * on (job, instance) group_left {last_success}")
+        format!("({silent}) or ({ended}) * on (job, instance) group_left {last_success} or -({stopped})")
     }
+}
+
+/// Runs a query whose values are times. Returns `None` if it fails. All times are in ms.
+async fn times_of(scope: &Scope, text: &str, time: i64, lookback: i64) -> Option<Vec<(Labels, i64)>> {
+    let query = Query { lookback, resolution: Some(0), ..Query::instant("silent_agent", text, time) };
+    let answer = scope.shared.client.query(query).await;
+    let answer =
+        answer.inspect_err(|error| tracing::warn!(%error, "cannot search for the series of a silent agent")).ok()?;
+    Some(answer.samples.into_iter().map(|sample| (sample.labels, (sample.value * 1_000.0).round() as i64)).collect())
 }

@@ -26,8 +26,6 @@ pub const EXPECTED_FOR: i64 = 36 * 3_600_000;
 const MAX_CORRECTION: i64 = 3 * 60_000;
 /// Maximum time from the announcement of samples by a receiver until queries get them, in ms.
 const VISIBLE_WITHIN: i64 = 4_000;
-/// Time after the return of the receivers for which a [`KeptBacklog`] is awaited, in ms.
-const KEPT_FOR: i64 = 2 * 60_000;
 /// A name that only a selector for all metrics matches.
 const UNUSED_METRIC: &str = "?";
 
@@ -73,17 +71,6 @@ struct Sender {
     /// The time at which such a ruler has caught up, and its progress before that. It is set until queries get its backlog.
     #[serde(skip)]
     returning: Option<(i64, i64)>,
-    #[serde(skip)]
-    kept_backlog: Option<KeptBacklog>,
-}
-
-/// The backlog of a sender that sends `up` but is not steady. Receivers forget it when they restart. Times are in Unix ms.
-#[derive(Debug, Clone, Copy)]
-struct KeptBacklog {
-    /// The time up to which it has arrived.
-    after: i64,
-    /// The last time at which no receiver had the sender.
-    unannounced_at: Option<i64>,
 }
 
 /// Samples that a sender has not delivered. Times are in Unix ms.
@@ -123,7 +110,6 @@ impl Sender {
         if has_ended {
             self.last_scrape = None;
         }
-        self.keep_backlog(!announced.is_empty(), last_scrape, now);
         if self.delay(now) > NORMAL_DELAY {
             self.behind_at = Some(now);
         }
@@ -141,26 +127,6 @@ impl Sender {
             self.other_labels.clear();
         }
         self.other_labels.extend(others.into_iter().map(Labels::to_map));
-    }
-
-    /// Continues a backlog that has vanished together with the receivers, until the `last_scrape` that they announce is recent.
-    fn keep_backlog(&mut self, is_announced: bool, last_scrape: Option<i64>, now: i64) {
-        if let Some(after) = self.backlog_after {
-            let is_new = self.last_scrape.is_none() && last_scrape.is_some() && self.labels.get(METRIC_NAME).is_none();
-            self.kept_backlog = is_new.then_some(KeptBacklog { after, unannounced_at: None });
-            return;
-        }
-        let Some(kept) = self.kept_backlog.take() else { return };
-        let after = kept.after.max(last_scrape.unwrap_or(i64::MIN));
-        let unannounced_at = if is_announced { kept.unannounced_at } else { Some(now) };
-        let is_awaited = unannounced_at.is_some_and(|time| now - time < KEPT_FOR);
-        let delay = now.saturating_sub(after).saturating_sub(self.interval);
-        let has_ended = is_announced && (last_scrape.is_none() || delay <= CAUGHT_UP_AT);
-        if is_awaited && !has_ended && delay < IN_MEMORY_FOR {
-            self.kept_backlog = Some(KeptBacklog { after, unannounced_at });
-            self.backlog_after = Some(after);
-            self.is_backlog_new = false;
-        }
     }
 
     fn is_late(&self) -> bool {
@@ -253,10 +219,9 @@ impl Sender {
         // Another agent may have fallen silent since that time.
         let later = gone.filter(|gone| self.last_silence > Some(*gone)).map(|gone| gone + 1);
         let arrived = self.unanswered_since.into_iter().chain(later).chain(gaps).find(|time| Some(*time) > gone)?;
-        let problem =
-            "one of its agents is silent, or has dropped targets without stale markers; scrapes that only this one \
-                       has are missing"
-                .to_owned();
+        let problem = "one of its agents is silent, has a stuck queue, or has dropped series without stale markers; \
+                       samples that only this one has are missing"
+            .to_owned();
         self.behind(gone, now).is_none().then_some(Outstanding { arrived, until: i64::MAX, problem })
     }
 
@@ -455,25 +420,6 @@ mod tests {
             sender.update(&[&info], second * 1_000);
         }
         assert!(sender.is_delayed);
-    }
-
-    #[test]
-    fn the_backlog_of_a_new_sender_outlasts_a_restart_of_the_receivers() {
-        // Each round has its minute, and the minute of the last scrape if the receivers are there.
-        let is_behind = |rounds: &[(i64, Option<i64>)]| {
-            let info = |last: i64| SenderInfo { last_scrape: Some(last * MINUTE), ..SenderInfo::default() };
-            let mut sender = Sender::default();
-            sender.update(&[&SenderInfo { backlog_after: Some(0), ..info(0) }], 2 * MINUTE);
-            for (minute, last) in rounds {
-                sender.update(&Vec::from_iter(last.map(info).iter()), minute * MINUTE);
-            }
-            sender.behind(None, rounds[rounds.len() - 1].0 * MINUTE).is_some()
-        };
-        assert!(is_behind(&[(3, None), (10, None), (11, Some(0))]));
-        assert!(is_behind(&[(10, None), (11, Some(5))]));
-        assert!(!is_behind(&[(10, None), (11, Some(11))]), "it has caught up");
-        assert!(!is_behind(&[(10, None), (11, Some(0)), (12, Some(0))]), "it has ended");
-        assert!(!is_behind(&[(3, Some(0))]), "the receivers have given it up");
     }
 
     #[test]

@@ -58,7 +58,7 @@ pub use info::{
 pub use missing::MissingData;
 pub use notice::{Cause, Notice};
 pub use request::{LabelsRequest, PartialResponse, QueryHints, SelectRequest, ShardInfo};
-pub use sender::SenderInfo;
+pub use sender::{RefusedSamples, SenderInfo};
 pub use server::StoreServer;
 pub use store::{LabelsAnswer, SelectStream, Store};
 pub use wire::FrameError;

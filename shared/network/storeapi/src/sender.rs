@@ -2,7 +2,19 @@
 
 use crate::labels::{labels_from_proto, labels_to_proto};
 use farview_model::{Labels, METRIC_NAME, TimeRange};
-use farview_proto::thanos::info::FarviewSender;
+use farview_proto::thanos::info::{FarviewRefusedSamples, FarviewSender};
+use serde::{Deserialize, Serialize};
+
+/// The samples that a receiver has refused for the time being. Times are in Unix ms.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RefusedSamples {
+    /// The time of the first refusal.
+    pub began: i64,
+    /// The time of the last refused sample.
+    pub until: i64,
+    /// The age of the samples in the first refused request, in ms.
+    pub usual_delay: i64,
+}
 
 /// The progress of a sender, as one receiver sees it in its own series. Times are in Unix ms.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -23,6 +35,8 @@ pub struct SenderInfo {
     pub is_steady: bool,
     /// Set while it delivers a backlog: the time up to which that has arrived.
     pub backlog_after: Option<i64>,
+    /// Set while it has a backlog because requests were refused. Earlier versions do not announce it.
+    pub refused: Option<RefusedSamples>,
     /// Whether the backlog has only just begun. Answers then have an info instead of a warning.
     pub is_backlog_new: bool,
     /// Set while it is late: the labels of those of its series that have their own value for one of its labels.
@@ -110,6 +124,11 @@ impl SenderInfo {
             interval: sender.interval,
             is_steady: sender.is_steady,
             backlog_after: sender.backlog_after,
+            refused: sender.refused.map(|FarviewRefusedSamples { began, until, usual_delay }| RefusedSamples {
+                began,
+                until,
+                usual_delay,
+            }),
             is_backlog_new: sender.is_backlog_new,
             other_labels: sender.other_labels.iter().map(labels_from_proto).collect(),
             awaited_gaps: ranges_from_proto(&sender.awaited_gaps),
@@ -130,6 +149,11 @@ impl SenderInfo {
             interval: self.interval,
             is_steady: self.is_steady,
             backlog_after: self.backlog_after,
+            refused: self.refused.map(|RefusedSamples { began, until, usual_delay }| FarviewRefusedSamples {
+                began,
+                until,
+                usual_delay,
+            }),
             is_backlog_new: self.is_backlog_new,
             other_labels: self.other_labels.iter().map(labels_to_proto).collect(),
             awaited_gaps: ranges_to_proto(&self.awaited_gaps),

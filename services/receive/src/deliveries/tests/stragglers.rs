@@ -99,7 +99,7 @@ fn a_queue_that_is_stuck_for_longer_than_rules_wait_has_a_late_backlog_until_its
 }
 
 #[test]
-fn after_a_wait_in_vain_the_next_stuck_queue_is_only_reported() {
+fn after_a_wait_in_vain_rules_do_not_wait_for_the_next_stuck_queue() {
     for has_returned in [false, true] {
         let head = Head::new(0);
         let (agent, deliveries) = started(&head, 0);
@@ -227,14 +227,88 @@ fn rules_wait_after_a_failed_scrape_if_the_target_has_the_same_series() {
 }
 
 #[test]
-fn a_single_series_is_only_reported() {
+fn rules_do_not_wait_for_a_single_series() {
     let head = Head::new(0);
     let (agent, deliveries) = started(&head, 0);
     let labels = Labels::from_pairs([(METRIC_NAME, "single"), ("job", "shop")]);
     let send = |until: i64| add_labels(&head, "a", &labels, (0..=until).step_by(INTERVAL as usize), 1.0);
     send(STUCK);
     assert_eq!(run(&deliveries, &[(&agent, 0)], 15..=120), [None; 8]);
+    assert_eq!(unanswered(&deliveries, &head, 120), [Some(STUCK); 2]);
     send(STUCK + 2 * MINUTE);
     run(&deliveries, &[(&agent, 0)], 135..=135);
     assert_eq!(late_minutes(&deliveries), [[20, 22]]);
+}
+
+/// Returns the times that are announced like those of silent agents, some seconds after [`STUCK`].
+fn unanswered(deliveries: &Deliveries, head: &Head, second: i64) -> [Option<i64>; 2] {
+    let info = announced(deliveries, head, STUCK + second * 1_000 + 2_000).unwrap();
+    [info.unanswered_since, info.last_silence]
+}
+
+#[test]
+fn stragglers_for_which_rules_do_not_wait_count_like_a_silent_agent_for_an_hour() {
+    let head = Head::new(0);
+    let (agent, deliveries) = started(&head, 0);
+    run(&deliveries, &[(&agent, 1)], 15..=285);
+    assert_eq!(unanswered(&deliveries, &head, 285), [None; 2]);
+    run(&deliveries, &[(&agent, 1)], 300..=600);
+    assert_eq!(unanswered(&deliveries, &head, 600), [Some(STUCK); 2]);
+    run(&deliveries, &[(&agent, 2)], 615..=645);
+    let second = Some(STUCK + 10 * MINUTE);
+    for member in [&deliveries, &super::deliveries()] {
+        assert_eq!(unanswered(member, &head, 645), [Some(STUCK), second]);
+    }
+    run(&deliveries, &[(&agent, 2)], 660..=3_600);
+    assert_eq!(unanswered(&deliveries, &head, 3_600), [second; 2]);
+}
+
+#[test]
+fn a_replica_or_relabelling_answers_for_stragglers_also_after_a_restart() {
+    for has_replica in [true, false] {
+        let head = Head::new(0);
+        let (agent, deliveries) = started(&head, 0);
+        if has_replica {
+            let replica = Agent { head: &head, replica: "b" };
+            replica.scrape(0, 0..=STUCK);
+            run(&deliveries, &[(&agent, 1), (&replica, 0)], 15..=600);
+        } else {
+            agent.send("other", 0..1, 0..=STUCK + 10 * MINUTE);
+            run(&deliveries, &[(&agent, 10)], 15..=600);
+        }
+        for member in [&deliveries, &super::deliveries()] {
+            assert_eq!(unanswered(member, &head, 600), [None; 2], "{has_replica}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_part_of_a_queue_that_was_stuck_for_hours_is_reported_once_by_the_next_member() {
+    let head = Head::new(0);
+    let (agent, first) = started(&head, 0);
+    run(&first, &[(&agent, 1)], 15..=315);
+    agent.scrape(1, STUCK..=STUCK + 120 * MINUTE);
+    agent.send("requests", 0..1, STUCK..=STUCK + MINUTE);
+    let second = restart(first, STUCK).await;
+    run(&second, &[(&agent, 1)], 7_200..=7_260);
+    assert_eq!(late_minutes(&second), [[20, 140]]);
+    assert_eq!(unanswered(&second, &head, 7_260), [Some(STUCK + MINUTE); 2]);
+    let third = restart(second, STUCK).await;
+    run(&third, &[(&agent, 1)], 7_275..=7_320);
+    assert_eq!(late_minutes(&third), [[20, 140]]);
+    agent.send("requests", 0..1, STUCK..=STUCK + 122 * MINUTE);
+    run(&third, &[(&agent, 0)], 7_335..=7_335);
+    assert_eq!(late_minutes(&third), [[20, 142]]);
+    assert_eq!(unanswered(&third, &head, 7_335), [None; 2]);
+}
+
+#[test]
+fn an_outage_that_begins_within_a_scrape_leaves_no_late_backlog() {
+    let head = Head::new(0);
+    let (agent, deliveries) = started(&head, 0);
+    run(&deliveries, &[(&agent, 5)], 15..=15);
+    (30..600).step_by(15).for_each(|second| assert_eq!(unanswered(&deliveries, &head, second), [None; 2]));
+    agent.scrape(0, STUCK..=STUCK + 10 * MINUTE);
+    run(&deliveries, &[(&agent, 0)], 615..=645);
+    assert!(late_minutes(&deliveries).is_empty());
 }
