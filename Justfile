@@ -18,7 +18,7 @@ export FARVIEW_OPENTELEMETRY := justfile_directory() / ".tools/opentelemetry"
 smoke_tests := "all:: history::queries_ members::services_of_ receive::samples_exemplars_ rollups::answers::only_ rule::faults::alerts_arrive_"
 
 # Tests may use `unwrap`, because a failed step fails the test.
-clippy := "cargo clippy --workspace --all-targets -- -D warnings"
+clippy := "cargo clippy --workspace --all-targets --features farview-fuzz/targets -- -D warnings"
 
 # Instruments fuzz targets, so that libFuzzer sees which code an input reaches.
 covered := "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table -Cllvm-args=-sanitizer-coverage-trace-compares"
@@ -35,16 +35,21 @@ demo *args: demo-parts
 demo-parts: demo-tools (compile "--bin farview --bin demo")
 
 # Run all tests, and download what they need
-test: test-parts source-lints tests-and-lints
+test: test-parts source-lints list-tests tests-and-lints
     @integration/tools/crates save-all
 
 # The tests often wait for servers. The lints of the compiler use that time
 [parallel, private]
 tests-and-lints: run-tests compiler-lints
 
+# With this list, the tests start without Cargo, which would wait for the lints
+[private]
+list-tests:
+    .tools/bin/cargo-nextest nextest list --workspace --list-type=binaries-only --message-format=json > target/tests.json
+
 [private]
 run-tests:
-    integration/tools/tests run
+    integration/tools/tests run --binaries-metadata=target/tests.json
 
 [parallel, private]
 test-parts: tools static
@@ -63,10 +68,8 @@ source-lints: deny ui-check
     packaging/version --check
     cargo fmt --check
 
-# Clippy comes last, because it locks the folder that the tests need at their start
 [private]
 compiler-lints:
-    CARGO_TERM_QUIET=true nice -n 19 cargo check --locked --manifest-path fuzz/Cargo.toml --target-dir target/fuzz
     CARGO_TERM_QUIET=true nice -n 19 {{ clippy }}
 
 # Test the Kubernetes manifests: render and validate them, and run the overlays without Kubernetes
@@ -137,9 +140,9 @@ fuzz-tests seconds: test-parts
 [private]
 fuzz-target target seconds:
     mkdir -p target/fuzz/{{ target }}
-    RUSTFLAGS="--cfg fuzzing {{ covered }}" cargo build --release --manifest-path fuzz/Cargo.toml --target-dir target/fuzz \
+    RUSTFLAGS="--cfg fuzzing {{ covered }}" cargo build --profile fuzz -p farview-fuzz --features libfuzzer --target-dir target/fuzz \
       --target {{ arch() }}-unknown-linux-gnu {{ if target =~ small_targets { "--no-default-features" } else { "" } }} --bin {{ target }}
-    target/fuzz/{{ arch() }}-unknown-linux-gnu/release/{{ target }} target/fuzz/{{ target }} fuzz/seeds/{{ target }} \
+    target/fuzz/{{ arch() }}-unknown-linux-gnu/fuzz/{{ target }} target/fuzz/{{ target }} fuzz/seeds/{{ target }} \
       -max_total_time={{ seconds }} -timeout=10 -rss_limit_mb=1024 -artifact_prefix=target/fuzz/
 
 # Build the binary as `cargo install` does
