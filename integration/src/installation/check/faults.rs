@@ -11,6 +11,7 @@ use farview_testkit::link::Cut;
 use farview_testkit::poll;
 use farview_testkit::s3::Fault;
 use farview_workload::remote_write::Request;
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 const ALERT: &str = "TargetDownInSeveralClusters";
@@ -204,17 +205,20 @@ pub(super) async fn prometheus(installation: &mut Installation) -> anyhow::Resul
     Ok(())
 }
 
-/// Kills each process in turn, and checks that a new alert over all clusters arrives while it is down.
+/// Kills each process once, one of each cluster at a time. Checks that a new alert over all clusters arrives while they are down.
 pub(super) async fn each_process(installation: &mut Installation) -> anyhow::Result<()> {
-    let all = installation
-        .clusters
-        .running
-        .iter()
-        .flat_map(|it| it.containers.keys().map(|name| (it.name.clone(), name.clone())));
-    let all: Vec<(String, String)> = all.collect();
-    for (cluster, container) in &all {
-        let name = format!("{cluster}/{container}");
-        installation.clusters.container(cluster, container)?.kill().await?;
+    let mut rounds: BTreeMap<usize, Vec<(String, String)>> = BTreeMap::new();
+    for cluster in &installation.clusters.running {
+        for (round, container) in cluster.containers.keys().enumerate() {
+            rounds.entry(round).or_default().push((cluster.name.clone(), container.clone()));
+        }
+    }
+    for killed in rounds.values() {
+        let name =
+            Vec::from_iter(killed.iter().map(|(cluster, container)| format!("{cluster}/{container}"))).join(", ");
+        for (cluster, container) in killed {
+            installation.clusters.container(cluster, container)?.kill().await?;
+        }
         let labels =
             Labels::from_pairs([(METRIC_NAME, "demo_stopped_process"), ("cluster", "edge"), ("process", &name)]);
         let series =
@@ -238,10 +242,14 @@ pub(super) async fn each_process(installation: &mut Installation) -> anyhow::Res
             alerts.find(|alert| alert.labels["process"] == name && alert.is_firing()).ok_or(String::new())
         };
         poll(&format!("a new global alert arrives without {name}"), has_arrived).await?;
-        let process = installation.clusters.container(cluster, container)?;
-        process.restart()?;
-        process.ready().await?;
+        for (cluster, container) in killed {
+            installation.clusters.container(cluster, container)?.restart()?;
+        }
+        for (cluster, container) in killed {
+            installation.clusters.container(cluster, container)?.ready().await?;
+        }
     }
-    println!("each of the {} processes was killed in turn, and a new global alert arrived each time", all.len());
+    let count = rounds.values().map(Vec::len).sum::<usize>();
+    println!("{count} processes were killed in {} rounds, and a new global alert arrived each time", rounds.len());
     Ok(())
 }
