@@ -258,9 +258,6 @@ pub struct FarviewRefusedSamples {
     /// The time of the last refused sample.
     #[prost(int64, tag = "2")]
     pub until: i64,
-    /// The age of the samples in the first refused request, in ms.
-    #[prost(int64, tag = "3")]
-    pub usual_delay: i64,
 }
 /// A selector of a rule.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -1,7 +1,7 @@
 //! Finds out up to which time each sender has delivered, so that query services can tell a late sample from one that does not exist.
 //!
 //! A sender is a tenant and the values of some labels, such as `cluster`. Two things show that its samples are outstanding. A steady sender
-//! has sent `up` for 15 minutes, and is expected to go on. And a sender whose request was [refused](refusals) has a backlog, until some series of that
+//! has sent `up` for 15 minutes, and is expected to go on. And a sender whose request was [refused](refusals) has a backlog, until the series of that
 //! request have reached the present.
 //!
 //! Both are read from the series in memory, so it does not matter which member gets the requests. Each member announces what its own slots
@@ -15,6 +15,7 @@
 //! The invariant: a steady sender counts as complete only up to the time that its samples have reached, unless it has ended its series or was
 //! given up.
 
+mod backlog_file;
 mod clocks;
 mod counterparts;
 mod gaps;
@@ -38,6 +39,7 @@ mod unseen;
 mod waits;
 
 use crate::config::TenantFlags;
+pub(crate) use backlog_file::BacklogFile;
 use clocks::FastClocks;
 use farview_head::record;
 use farview_head::{Head, SeriesRef, Stream};
@@ -50,7 +52,6 @@ use origins::Origins;
 use outage::{Interrupted, LastSamples, Outage};
 use parking_lot::Mutex;
 use refusals::Backlog;
-pub(crate) use refusals::BacklogFile;
 use silences::Silence;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -472,7 +473,8 @@ impl Deliveries {
                 due.iter().flat_map(|key| &targets[*key]).map(|target| (target.stream.external(), target.stream));
             let found = self.interrupted(BTreeMap::from_iter(streams).into_values(), times, slots);
             let steady = senders.values().filter(|info| info.is_steady).map(|info| info.labels.clone());
-            let mut origins = Origins::new(targets, outages.keys().cloned().collect(), steady.collect());
+            let refused = self.backlogs.lock().keys().cloned().collect();
+            let mut origins = Origins::new(targets, outages.keys().cloned().collect(), steady.collect(), refused);
             for key @ (own, _) in due {
                 let began = outages[key].began();
                 let stopped = outages[key].times();

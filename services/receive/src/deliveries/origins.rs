@@ -16,19 +16,26 @@ pub(super) struct Origins<'a> {
     senders: BTreeMap<&'a Labels, ByName<'a>>,
     late: BTreeSet<Key>,
     steady: BTreeSet<Labels>,
+    /// The labels whose series are followed by themselves, because they were [refused](super::refusals).
+    refused: BTreeSet<Labels>,
     /// For a sender and a job without targets: whether any of its series goes on.
     running_jobs: BTreeMap<(Labels, String), bool>,
 }
 
 impl<'a> Origins<'a> {
-    pub(super) fn new(targets: &'a Targets<'a>, late: BTreeSet<Key>, steady: BTreeSet<Labels>) -> Self {
+    pub(super) fn new(
+        targets: &'a Targets<'a>,
+        late: BTreeSet<Key>,
+        steady: BTreeSet<Labels>,
+        refused: BTreeSet<Labels>,
+    ) -> Self {
         let mut senders: BTreeMap<&Labels, ByName<'_>> = BTreeMap::new();
         for (key, all) in targets {
             let by_name = senders.entry(&key.0).or_default();
             all.iter()
                 .for_each(|target| by_name.entry([target.job(), target.instance()]).or_default().push((key, target)));
         }
-        Self { senders, late, steady, running_jobs: BTreeMap::new() }
+        Self { senders, late, steady, refused, running_jobs: BTreeMap::new() }
     }
 
     /// Returns whether the series of a job and instance that name the sender `named` may be from `silent`, whose outage `began` at
@@ -41,8 +48,11 @@ impl<'a> Origins<'a> {
         name: [&str; 2],
         last: &LastSamples,
     ) -> bool {
-        let Some(theirs) = self.senders.get(named) else { return true };
         let own = self.senders.get(silent).and_then(|own| own.get(&name));
+        if own.is_none() && self.refused.contains(named) {
+            return false;
+        }
+        let Some(theirs) = self.senders.get(named) else { return true };
         if let Some(all) = theirs.get(&name) {
             // Both senders have a target with this name. The samples of one scrape have the same time.
             let has_stopped_alone = |(_, own): &(&Key, &Target<'_>)| {

@@ -1,85 +1,201 @@
 //! Follows the backlog that a sender has kept after a refused request, whether it sends `up` or not.
 //!
-//! Some series of the refused requests show how far the sender has come. The bucket may be away, so it cannot keep these backlogs across a
-//! restart. They are in a file instead. If the disk is lost too, a query service hands them to the next members. These choose the series again.
+//! Some series of the refused requests show how far the sender has come. They are chosen by their IDs, so they are spread over its queues. A
+//! series is complete up to its first gap, because some senders deliver their newest samples first.
+//!
+//! The bucket may be away, so it cannot keep these backlogs across a restart. They are in a [file](super::backlog_file) instead. If the disk
+//! is lost too, a query service hands them to the next members. These choose the series again.
 //!
 //! For example, the bucket fails at 12:00, and the receiver is restarted at 12:05. The bucket returns at 12:10. Answers have a warning until
 //! the sender has delivered the ten minutes.
 //!
-//! The invariant: a backlog ends only if its sender has caught up, or has made no progress while this member could accept it.
+//! The invariant: a backlog ends only if all these series have caught up, or have made no progress while this member could accept them.
 
-use super::is_rule_result;
-use super::times::{DROPPED_AFTER, MIN_PAUSE};
-use super::{Deliveries, MAX_FOLLOWED, MAX_SENDERS, Sampled};
+use super::targets::samples_of;
+use super::times::{BACKLOG_WITHIN, DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
+use super::{Deliveries, MAX_FOLLOWED, MAX_SENDERS, Sampled, is_rule_result};
 use farview_head::record::{self, RecordWriter, SeriesId};
-use farview_head::{Head, SeriesRef};
-use farview_model::{Labels, Matcher, Slots, TimeRange};
+use farview_head::{Head, SeriesRef, Stream};
+use farview_model::{Labels, Matcher, Slots, TimeRange, is_stale_nan};
 use farview_storeapi::{RefusedSamples, SenderInfo};
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
 
-/// A sender has caught up if its samples are at most this much older than they were before the refusal, in ms.
-const CAUGHT_UP_WITHIN: i64 = 5_000;
-/// Time without progress after which a backlog is over if the refused samples have arrived, in ms.
+/// A series has caught up if its next sample is at most this much overdue, in ms.
+const CAUGHT_UP_WITHIN: i64 = 10_000;
+/// Time without progress after which a series has caught up if it has reached the end of the refusals, in ms.
 const IDLE_FOR: i64 = 20_000;
-/// The name of the [`BacklogFile`] in `--tsdb.path`.
-const FILE_NAME: &str = "farview-backlogs.json";
 
-/// Some series of a sender, with their external labels.
-type Followed = BTreeSet<(Labels, SeriesId)>;
-
-/// The samples that a sender has kept after a refusal. Times are in ms.
-pub(super) struct Backlog {
-    series: Followed,
-    pub(super) refused: RefusedSamples,
-    pub(super) arrived_until: i64,
-    /// The time of the last refusal or progress. It is `None` until this member can follow a backlog of another process.
-    active: Option<i64>,
+/// A series by which a backlog is followed. Times are in ms.
+struct Followed {
+    external: Labels,
+    /// It is unknown for a series that was found in memory.
+    slot: Option<u8>,
+    /// The times of its refused samples.
+    refused: TimeRange,
+    /// The time up to which it has no gap, and its next sample after that.
+    complete: i64,
+    after_gap: Option<i64>,
+    /// Its last sample when it was last read, and the shortest time between two of its samples.
+    last: Option<i64>,
+    interval: Option<i64>,
+    /// The shortest delay with which it has been complete.
+    shortest_delay: i64,
+    has_ended: bool,
 }
 
-impl Backlog {
-    /// Reads the progress. Returns whether samples are still outstanding.
-    fn update(&mut self, head: &Head, slots: Slots, now: i64) -> bool {
-        let Some(active) = &mut self.active else {
-            self.active = (!slots.is_empty()).then_some(now);
-            return true;
-        };
-        let last = self.series.iter().filter_map(|(external, id)| head.stream(external)?.last_sample(id)).max();
-        if let Some(last) = last.filter(|last| *last > self.arrived_until) {
-            self.arrived_until = last;
-            *active = now;
+impl Followed {
+    fn new(external: Labels, slot: Option<u8>, refused: TimeRange) -> Self {
+        Self {
+            external,
+            slot,
+            refused,
+            complete: refused.mint - 1,
+            after_gap: None,
+            last: None,
+            interval: None,
+            shortest_delay: i64::MAX,
+            has_ended: false,
         }
-        let is_behind = now - self.arrived_until > self.refused.usual_delay + CAUGHT_UP_WITHIN;
-        match self.arrived_until >= self.refused.until {
-            true => is_behind && now - *active < IDLE_FOR,
-            false => now - *active < DROPPED_AFTER,
+    }
+
+    /// Reads its new samples. Returns whether it has come further.
+    fn read(&mut self, stream: &Stream, id: &SeriesId, last_refusal: i64) -> bool {
+        let last = stream.last_sample(id);
+        if std::mem::replace(&mut self.last, last) == last && self.after_gap.is_none() {
+            return false;
+        }
+        let samples = samples_of(stream, id, TimeRange::new(self.complete - 2 * MAX_INTERVAL, i64::MAX));
+        let floats = samples.timestamps.iter().zip(&samples.values).map(|(time, value)| (*time, is_stale_nan(*value)));
+        let mut all = Vec::from_iter(floats.chain(samples.histogram_timestamps.iter().map(|time| (*time, false))));
+        all.sort_unstable();
+        let intervals = all.array_windows().filter(|[a, b]| !a.1 && !b.1).map(|[a, b]| b.0 - a.0);
+        self.interval = intervals.chain(self.interval).min();
+        let before = (self.complete, self.after_gap.take());
+        for (time, is_end) in all.into_iter().filter(|(time, _)| *time > before.0) {
+            if !self.has_ended && self.is_gap(time, last_refusal) {
+                self.after_gap = Some(time);
+                break;
+            }
+            self.complete = time;
+            self.has_ended = is_end;
+        }
+        // On the far side of a gap, the first sample that arrives may just be the present.
+        self.complete > before.0 || before.1.is_some() && self.after_gap != before.1
+    }
+
+    /// Returns whether samples are missing before one at this time.
+    fn is_gap(&self, time: i64, last_refusal: i64) -> bool {
+        let is_first = self.complete < self.refused.mint;
+        match (self.slot, self.interval) {
+            (Some(_), _) if is_first => time > self.refused.mint,
+            (_, None) => false,
+            // After the refusals, a short gap is rather a scrape that was missed.
+            (_, Some(interval)) if self.complete >= last_refusal => time - self.complete > interval + QUEUE_SPREAD,
+            (_, Some(interval)) => time - self.complete > interval + interval / 2,
+        }
+    }
+
+    /// Returns the time up to which it needs samples to cover the refusals of its sender. Each series has its own usual delay.
+    fn outage_until(&self, refused: &RefusedSamples, last_refusal: i64) -> i64 {
+        last_refusal - (refused.began - self.refused.mint).max(0) - self.interval.unwrap_or(0) - CAUGHT_UP_WITHIN
+    }
+
+    /// Returns for how long it is awaited without progress, unless it has caught up.
+    fn patience(&self, outage_until: i64, now: i64) -> Option<i64> {
+        let delay = now - self.complete - self.interval.unwrap_or(0);
+        if self.has_ended && self.last == Some(self.complete) {
+            None
+        } else if self.complete < self.refused.maxt {
+            Some(DROPPED_AFTER)
+        } else if self.after_gap.is_some() || self.complete < outage_until {
+            Some(BACKLOG_WITHIN)
+        } else {
+            (delay > CAUGHT_UP_WITHIN).then_some(IDLE_FOR)
         }
     }
 }
 
+/// The samples that a sender has kept after a refusal. Times are in ms.
+pub(super) struct Backlog {
+    series: BTreeMap<SeriesId, Followed>,
+    pub(super) refused: RefusedSamples,
+    pub(super) arrived_until: i64,
+    /// Whether it is from another process, and its series are still to be chosen.
+    is_resumed: bool,
+    /// The time of the last refusal, and of the last refusal or progress. For a resumed one, they begin when this member has its series.
+    last_refusal: Option<i64>,
+    active: i64,
+}
+
+impl Backlog {
+    fn new(refused: RefusedSamples, arrived_until: i64, is_resumed: bool) -> Self {
+        Self { series: BTreeMap::new(), refused, arrived_until, is_resumed, last_refusal: None, active: 0 }
+    }
+
+    fn follow(&mut self, id: SeriesId, series: Followed) {
+        let refused = series.refused;
+        let known = self.series.entry(id).or_insert(series);
+        known.refused = known.refused.union(refused);
+        if self.series.len() > MAX_FOLLOWED {
+            self.series.pop_last();
+        }
+    }
+
+    /// Reads the progress. Returns whether samples are still outstanding.
+    fn update(&mut self, head: &Head, slots: Slots, now: i64) -> bool {
+        let Some(last_refusal) = self.last_refusal.filter(|_| !slots.is_empty() || !self.is_resumed) else {
+            self.last_refusal = (!slots.is_empty()).then_some(now);
+            self.active = now;
+            return true;
+        };
+        let mut longest_patience = if self.is_resumed { DROPPED_AFTER } else { 0 };
+        self.series.retain(|id, series| {
+            let has_advanced =
+                head.stream(&series.external).is_some_and(|stream| series.read(&stream, id, last_refusal));
+            let is_held = slots.is_empty() || series.slot.map_or(series.last.is_some(), |slot| slots.contains(slot));
+            let outage_until = series.outage_until(&self.refused, last_refusal);
+            let Some(patience) = series.patience(outage_until, now).filter(|_| is_held) else { return false };
+            // A series may always be late. Beyond the outage, it makes progress only if its delay shrinks.
+            let delay = now - series.complete;
+            if has_advanced && (patience > IDLE_FOR || delay < series.shortest_delay - 1_000) {
+                series.shortest_delay = series.shortest_delay.min(delay);
+                self.active = now;
+            }
+            longest_patience = longest_patience.max(patience);
+            true
+        });
+        let complete = self.series.values().map(|series| series.complete).min();
+        self.arrived_until = complete.filter(|_| !self.is_resumed).unwrap_or(self.arrived_until);
+        longest_patience > 0 && now - self.active < longest_patience
+    }
+}
+
 impl Deliveries {
-    /// Records a request that arrived at a time and was refused or held up. This member holds the series of `slots`.
-    pub(crate) fn note_backlog(&self, series: Vec<Sampled>, slots: Slots, arrived: i64, now: i64) {
+    /// Records a request that was refused or held up at a time, in ms. This member holds the series of `slots`.
+    pub(crate) fn note_backlog(&self, series: Vec<Sampled>, slots: Slots, now: i64) {
         let mut backlogs = self.backlogs.lock();
         for Sampled { external, key, times } in series.into_iter().filter(|_| self.sender_labels.is_some()) {
             let sender = self.sender(&external, record::labels(&key).unwrap_or_default().iter());
             let has_room = backlogs.len() < MAX_SENDERS || backlogs.contains_key(&sender);
-            if !has_room || !slots.contains(RecordWriter::new(&external).slot(&key)) {
+            let slot = RecordWriter::new(&external).slot(&key);
+            if !has_room || !slots.contains(slot) || !is_plausible(times.mint) || !is_plausible(times.maxt) {
                 continue;
             }
-            let backlog = backlogs.entry(sender).or_insert(Backlog {
-                series: BTreeSet::new(),
-                refused: RefusedSamples { began: now, until: times.maxt, usual_delay: (arrived - times.maxt).max(0) },
-                arrived_until: times.mint - 1,
-                active: Some(now),
-            });
-            backlog.active = backlog.active.map(|_| now);
-            if backlog.series.len() < MAX_FOLLOWED {
-                backlog.refused.until = backlog.refused.until.max(times.maxt);
-                backlog.series.insert((external, record::id(&key)));
-            }
+            let refused = RefusedSamples { began: now, until: times.maxt };
+            let backlog = backlogs.entry(sender).or_insert_with(|| Backlog::new(refused, times.mint - 1, false));
+            backlog.refused.until = backlog.refused.until.max(times.maxt);
+            backlog.last_refusal = Some(now);
+            backlog.active = now;
+            backlog.follow(record::id(&key), Followed::new(external, Some(slot), times));
+        }
+    }
+
+    /// Records a request of which samples were refused for good. Its sender does not repeat them, so its series show no backlog.
+    pub(crate) fn note_rejection(&self, series: &[Sampled]) {
+        let mut backlogs = self.backlogs.lock();
+        for Sampled { external, key, .. } in series.iter().take(if backlogs.is_empty() { 0 } else { usize::MAX }) {
+            let sender = self.sender(external, record::labels(key).unwrap_or_default().iter());
+            backlogs.entry(sender).and_modify(|backlog| drop(backlog.series.remove(&record::id(key))));
         }
     }
 
@@ -87,14 +203,11 @@ impl Deliveries {
     pub(crate) fn resume_backlog(&self, sender: &SenderInfo) -> bool {
         let Some((refused, arrived_until)) = sender.refused.zip(sender.backlog_after) else { return false };
         let mut backlogs = self.backlogs.lock();
-        let is_valid = [refused.began, refused.until, refused.usual_delay, arrived_until]
-            .iter()
-            .all(|time| time.unsigned_abs() < 1 << 62);
+        let is_valid = [refused.began, refused.until, arrived_until].into_iter().all(is_plausible);
         let has_room = self.sender_labels.is_some() && backlogs.len() < MAX_SENDERS;
         let is_new = is_valid && has_room && !backlogs.contains_key(&sender.labels);
         if is_new {
-            let backlog = Backlog { series: BTreeSet::new(), refused, arrived_until, active: None };
-            backlogs.insert(sender.labels.clone(), backlog);
+            backlogs.insert(sender.labels.clone(), Backlog::new(refused, arrived_until, true));
         }
         is_new
     }
@@ -102,15 +215,21 @@ impl Deliveries {
     /// Reads the progress of the backlogs from the series in `slots`, and removes those that are over.
     pub(super) fn update_backlogs(&self, head: &Head, slots: Slots, now: i64) {
         let mut backlogs = self.backlogs.lock();
-        for (sender, backlog) in backlogs.iter_mut().filter(|(_, backlog)| backlog.series.is_empty()) {
-            backlog.series = self.running_series(sender, head, slots, backlog.arrived_until - MIN_PAUSE);
+        for (sender, backlog) in backlogs.iter_mut().filter(|(_, backlog)| backlog.is_resumed) {
+            let first = backlog.arrived_until + 1;
+            for (id, external) in self.running_series(sender, head, slots, first - MAX_INTERVAL) {
+                // It may have had its last refused sample an interval before the others.
+                let refused = TimeRange::new(first, (backlog.refused.until - MIN_PAUSE).max(first));
+                backlog.follow(id, Followed::new(external, None, refused));
+                backlog.is_resumed = false;
+            }
         }
         backlogs.retain(|_, backlog| backlog.update(head, slots, now));
     }
 
-    /// Returns some series of a sender that have a sample from a time on, in ms, and no stale marker.
-    fn running_series(&self, sender: &Labels, head: &Head, slots: Slots, since: i64) -> Followed {
-        let mut found = Followed::new();
+    /// Returns some series of a sender that have a sample from a time on, in ms, and no stale marker. Each has its external labels.
+    fn running_series(&self, sender: &Labels, head: &Head, slots: Slots, since: i64) -> Vec<(SeriesId, Labels)> {
+        let mut found = Vec::new();
         for stream in head.streams() {
             let external = stream.external();
             if !sender.includes(&self.sender(external, std::iter::empty())) {
@@ -120,69 +239,14 @@ impl Deliveries {
             let matchers = Vec::from_iter(own.map(|name| Matcher::equal(name, sender.get(name).unwrap_or_default())));
             let selection = stream.select(&matchers, TimeRange::new(since, i64::MAX), slots);
             let is_running = |series: &SeriesRef<'_>| !series.has_ended() && !is_rule_result(series.metric_name());
-            let running = selection.iter().filter(is_running).take(MAX_FOLLOWED - found.len());
-            found.extend(running.map(|series| (external.clone(), series.id())));
+            let running = selection.iter().filter(is_running).take(MAX_FOLLOWED);
+            found.extend(running.map(|series| (series.id(), external.clone())));
         }
         found
     }
 }
 
-/// An entry of the [`BacklogFile`].
-#[derive(PartialEq, Serialize, Deserialize)]
-struct Entry {
-    labels: BTreeMap<String, String>,
-    refused: RefusedSamples,
-    arrived_until: i64,
-}
-
-/// The file with the backlogs of a member. It exists only while there are any.
-pub(crate) struct BacklogFile {
-    path: PathBuf,
-    /// The entries that it was last given.
-    entries: Vec<Entry>,
-}
-
-impl BacklogFile {
-    /// Reads the file in a folder, and lets `deliveries` continue its backlogs.
-    pub(crate) fn read(folder: &Path, deliveries: &Deliveries) -> Self {
-        let path = folder.join(FILE_NAME);
-        let read = std::fs::read(&path).and_then(|text| Ok(serde_json::from_slice::<Vec<Entry>>(&text)?));
-        if let Some(error) = read.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
-            tracing::warn!(path = %path.display(), %error, "cannot read which senders have a backlog, so answers may not mention them");
-            drop(std::fs::remove_file(&path));
-        }
-        let entries = read.unwrap_or_default();
-        for entry in &entries {
-            deliveries.resume_backlog(&SenderInfo {
-                labels: Labels::from_pairs(&entry.labels),
-                refused: Some(entry.refused),
-                backlog_after: Some(entry.arrived_until),
-                ..SenderInfo::default()
-            });
-        }
-        Self { path, entries }
-    }
-
-    /// Writes the backlogs if they have changed. It blocks the thread.
-    pub(crate) fn update(&mut self, deliveries: &Deliveries) {
-        let entry = |(labels, backlog): (&Labels, &Backlog)| Entry {
-            labels: labels.to_map(),
-            refused: backlog.refused,
-            arrived_until: backlog.arrived_until,
-        };
-        let entries = Vec::from_iter(deliveries.backlogs.lock().iter().map(entry));
-        if entries == self.entries {
-            return;
-        }
-        let is_first = self.entries.is_empty();
-        self.entries = entries;
-        let written = match self.entries.is_empty() {
-            true => std::fs::remove_file(&self.path),
-            false => farview_mapped::replace(&self.path, &serde_json::to_vec(&self.entries).unwrap_or_default()),
-        };
-        // A full disk would otherwise be logged every second.
-        if let Some(error) = written.err().filter(|_| is_first) {
-            tracing::warn!(path = %self.path.display(), %error, "cannot write which senders have a backlog");
-        }
-    }
+/// Returns whether sums of a few such times cannot overflow.
+fn is_plausible(time: i64) -> bool {
+    time.unsigned_abs() < 1 << 60
 }

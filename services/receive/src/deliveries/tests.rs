@@ -1,6 +1,7 @@
 //! Tests what a receiver announces about senders with given series.
 
 mod newcomers;
+mod refusals;
 mod stragglers;
 
 use super::times::DROPPED_AFTER;
@@ -123,49 +124,6 @@ fn a_scrape_that_overtakes_the_backlog_counts_when_that_has_arrived_or_is_overdu
     assert_eq!([34, 35].map(last), [Some(30 * MINUTE), Some(34 * MINUTE)]);
     add(&head, "up", (31..34).map(|minute| minute * MINUTE), 1.0);
     assert_eq!(last(34), Some(34 * MINUTE));
-}
-
-#[test]
-fn a_backlog_lasts_until_the_sender_has_caught_up_or_has_given_up() {
-    let head = Head::new(0);
-    let deliveries = deliveries();
-    let refuse = |time, now| {
-        let series = Sampled { times: TimeRange::new(time, time), ..add(&head, "errors", [0], 1.0) };
-        deliveries.note_backlog(vec![series], Slots::ALL, time + 1_000, now);
-    };
-    let backlog = |now| announced(&deliveries, &head, now).and_then(|info| info.backlog_after);
-    refuse(MINUTE, 10 * MINUTE);
-    assert_eq!(backlog(11 * MINUTE), Some(MINUTE - 1));
-    add(&head, "errors", [MINUTE, 10 * MINUTE], 1.0);
-    assert_eq!(backlog(12 * MINUTE), Some(10 * MINUTE));
-    add(&head, "errors", [12 * MINUTE], 1.0);
-    assert_eq!(backlog(12 * MINUTE + 2_000), None);
-    refuse(13 * MINUTE, 14 * MINUTE);
-    assert_eq!([backlog(15 * MINUTE).is_some(), backlog(16 * MINUTE).is_some()], [true, false]);
-}
-
-#[test]
-fn the_next_process_on_a_disk_follows_a_backlog_from_the_time_at_which_it_has_the_series() {
-    let dir = tempfile::tempdir().unwrap();
-    let head = Head::new(0);
-    let old = deliveries();
-    let refused = Sampled { times: TimeRange::new(MINUTE, MINUTE), ..add(&head, "errors", [0], 1.0) };
-    old.note_backlog(vec![refused], Slots::ALL, MINUTE + 1_000, MINUTE + 2_000);
-    BacklogFile::read(dir.path(), &old).update(&old);
-    let new = deliveries();
-    let mut file = BacklogFile::read(dir.path(), &new);
-    [2, 30].into_iter().for_each(|minute| new.round(&Head::new(0), Slots::default(), minute * MINUTE));
-    add_series(&head, ["a", "east", "errors", "node"], [60 * MINUTE], 1.0);
-    let backlog = |now| announced(&new, &head, now).and_then(|info| info.backlog_after);
-    assert_eq!([60, 61].map(|minute| backlog(minute * MINUTE)), [Some(MINUTE - 1); 2]);
-    for minute in 62..70 {
-        add(&head, "errors", [minute * MINUTE / 2], 1.0);
-        assert_eq!(backlog(minute * MINUTE), Some(minute * MINUTE / 2));
-    }
-    add(&head, "errors", [70 * MINUTE], 1.0);
-    assert_eq!(backlog(70 * MINUTE), None);
-    file.update(&new);
-    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 }
 
 fn minutes(range: std::ops::RangeInclusive<i64>) -> impl Iterator<Item = i64> {

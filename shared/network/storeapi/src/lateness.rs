@@ -358,7 +358,9 @@ impl Senders {
             };
             let Some(Outstanding { arrived, until, problem }) = outstanding else { continue };
             // The other targets, and the other shards of its queue, may not have got that far.
-            let margin = sender.interval.saturating_add((now.saturating_sub(arrived) / 4).clamp(0, NORMAL_DELAY));
+            let spread = (now.saturating_sub(arrived) / 4).clamp(0, NORMAL_DELAY);
+            // With whole seconds, the selectors of a query get the same warning.
+            let margin = sender.interval.saturating_add(spread / 1_000 * 1_000);
             let complete = arrived.saturating_sub(margin).max(0);
             let gap = range.intersect(TimeRange::new(complete + 1, until));
             // Rules that select all metrics would wait for each other's results.

@@ -12,8 +12,6 @@ pub struct RefusedSamples {
     pub began: i64,
     /// The time of the last refused sample.
     pub until: i64,
-    /// The age of the samples in the first refused request, in ms.
-    pub usual_delay: i64,
 }
 
 /// The progress of a sender, as one receiver sees it in its own series. Times are in Unix ms.
@@ -124,11 +122,7 @@ impl SenderInfo {
             interval: sender.interval,
             is_steady: sender.is_steady,
             backlog_after: sender.backlog_after,
-            refused: sender.refused.map(|FarviewRefusedSamples { began, until, usual_delay }| RefusedSamples {
-                began,
-                until,
-                usual_delay,
-            }),
+            refused: sender.refused.map(|FarviewRefusedSamples { began, until }| RefusedSamples { began, until }),
             is_backlog_new: sender.is_backlog_new,
             other_labels: sender.other_labels.iter().map(labels_from_proto).collect(),
             awaited_gaps: ranges_from_proto(&sender.awaited_gaps),
@@ -149,11 +143,7 @@ impl SenderInfo {
             interval: self.interval,
             is_steady: self.is_steady,
             backlog_after: self.backlog_after,
-            refused: self.refused.map(|RefusedSamples { began, until, usual_delay }| FarviewRefusedSamples {
-                began,
-                until,
-                usual_delay,
-            }),
+            refused: self.refused.map(|RefusedSamples { began, until }| FarviewRefusedSamples { began, until }),
             is_backlog_new: self.is_backlog_new,
             other_labels: self.other_labels.iter().map(labels_to_proto).collect(),
             awaited_gaps: ranges_to_proto(&self.awaited_gaps),
