@@ -496,7 +496,7 @@ async fn the_backlog_of_a_refused_sender_outlasts_the_loss_of_the_disk_or_of_the
     let mut receiver = start(dir, "receive", &args).await;
     let mut query = start(dir, "query", &[format!("--endpoint={}", receiver.grpc)]).await;
     let has_backlog = |answer: &Answer| answer.warnings().iter().any(|text| text.contains("it has a backlog"));
-    push(&url, now() - 1_000).await;
+    push(&url, now() - 60_000).await;
     server.inject(|_, _| Some(Fault::Refuse(500, None)));
     let refused = now();
     assert_eq!(try_push(&url, refused, Duration::from_secs(60)).await.unwrap().status(), 503);
@@ -518,8 +518,7 @@ async fn the_backlog_of_a_refused_sender_outlasts_the_loss_of_the_disk_or_of_the
         assert!(has_backlog(&answer), "{keeps_disk} {answer:?}");
     }
     push(&url, refused).await;
-    push(&url, now()).await;
-    query.until(COUNT, &[], "all samples", |answer| count(answer) == 3 * SERIES && !has_backlog(answer)).await.unwrap();
+    query.until(COUNT, &[], "all samples", |answer| count(answer) == 2 * SERIES && !has_backlog(answer)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -561,14 +560,15 @@ async fn queries_are_told_that_the_bucket_refuses_writes() {
     let server = s3(dir.path()).await;
     let bucket = format!("--objstore.config={}", server.yaml("bucket"));
     let (all, url) = start_all(dir.path(), &[&bucket, "--farview.journal-timeout=1s", "--no-farview.compaction"]).await;
-    push(&url, now() - 2000).await;
+    let time = now() - 1000;
+    push(&url, time - 1000).await;
     server.inject(|method, _| (method == "PUT").then_some(Fault::Refuse(403, None)));
-    let refused = try_push(&url, now() - 1000, Duration::from_secs(60)).await.unwrap();
+    let refused = try_push(&url, time, Duration::from_secs(60)).await.unwrap();
     assert!(refused.status() == 503 && refused.headers()["connection"] == "close", "{refused:?}");
     let warns = |answer: &Answer| answer.warnings().iter().any(|text| text.contains("the bucket refuses writes"));
     assert_eq!(count(&all.until(COUNT, &[], "a warning", warns).await.unwrap()), SERIES);
     server.heal();
-    push(&url, now()).await;
+    push(&url, time).await;
     wait_for_pushes(&all, 2).await;
 }
 

@@ -241,7 +241,11 @@ impl Deliveries {
         let silent = BTreeSet::from_iter(silent.map(|info| &info.name));
         self.silent_labels.lock().retain(|name, _| silent.contains(name));
         self.note_waits(&senders, now);
-        self.update_backlogs(head, slots, now);
+        let is_steady = |labels: &Labels| {
+            let shards = senders.range((labels.clone(), String::new())..);
+            shards.take_while(|(key, _)| key.0 == *labels).any(|(_, info)| info.is_steady)
+        };
+        late.extend(self.update_backlogs(head, slots, is_steady, now));
         for (labels, backlog) in self.backlogs.lock().iter() {
             let info = senders
                 .entry((labels.clone(), String::new()))

@@ -13,6 +13,7 @@
 //!
 //! The invariant: the times of a late backlog are never forgotten. Beyond a limit, they are joined with those of the next one.
 
+use super::refusals::GivenUp;
 use super::silences::{Compared, Silence};
 use super::stragglers::StoredStraggler;
 use super::targets::Target;
@@ -33,7 +34,7 @@ const REPORTED_FOR: i64 = 3 * 3_600_000;
 const MAX_SENDERS: usize = 1_000;
 /// Number of entries from which new silences and the entries of query services are ignored.
 const MAX_ENTRIES: usize = 10_000;
-/// Maximum number of gaps, of silences, of stragglers and of late backlogs, of a sender.
+/// Maximum number of the findings of one kind about a sender.
 const MAX_TIMES: usize = 64;
 /// Maximum number of metric names in the entry [`RESULTS`].
 const MAX_RESULTS: usize = 5_000;
@@ -75,6 +76,8 @@ struct Sender {
     silences: Vec<Silence>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     stragglers: Vec<StoredStraggler>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    given_up: Vec<GivenUp>,
     /// For each late backlog, the time of the scrape before it and the time of its arrival, in ms.
     late: Vec<(i64, i64)>,
     /// In the entry [`RESULTS`], the metrics for which a ruler has waited.
@@ -99,6 +102,10 @@ impl Sender {
         self.stragglers.sort_by(|a, b| b.cmp(a));
         self.stragglers.dedup_by(|a, b| a.is_same(b));
         self.stragglers.truncate(MAX_TIMES);
+        self.given_up.retain(|samples| now.saturating_sub(samples.around.1) < WATCHED_FOR);
+        self.given_up.sort_by(|a, b| b.cmp(a));
+        self.given_up.dedup_by(|a, b| a.is_same(b));
+        self.given_up.truncate(MAX_TIMES);
         self.late.sort_unstable();
         self.late.dedup_by(|next, kept| {
             let overlaps = next.0 <= kept.1;
@@ -122,7 +129,7 @@ impl Sender {
     }
 
     fn is_watched(&self) -> bool {
-        !self.gaps.is_empty() || !self.silences.is_empty() || !self.stragglers.is_empty()
+        !self.gaps.is_empty() || !self.silences.is_empty() || !self.stragglers.is_empty() || !self.given_up.is_empty()
     }
 
     fn times(&self) -> impl Iterator<Item = TimeRange> {
@@ -141,6 +148,7 @@ fn add(all: &mut Senders, others: Senders, now: i64) {
         own.gaps.extend(other.gaps);
         own.silences.extend(other.silences);
         own.stragglers.extend(other.stragglers);
+        own.given_up.extend(other.given_up);
         own.late.extend(other.late);
         own.metrics.extend(other.metrics);
         for (metric, reach) in other.reaches {
@@ -211,6 +219,30 @@ impl LateBacklogs {
                 *is_stored = false;
             }
         }
+    }
+
+    /// Watches the refused samples of a sender for which rules no longer wait.
+    pub(super) fn watch_given_up(&self, sender: &SenderInfo, given_up: Vec<GivenUp>, now: i64) {
+        if !given_up.is_empty() {
+            self.start_watching(sender, Sender { given_up, ..Sender::default() }, now);
+        }
+    }
+
+    /// Stops watching the samples for which `has_arrived` returns true. Returns the labels of their senders, each with the times around them.
+    pub(super) fn end_given_up(&self, has_arrived: impl Fn(&GivenUp) -> bool) -> Vec<(Labels, (i64, i64))> {
+        let State { senders, is_stored, .. } = &mut *self.state.lock();
+        let mut found = Vec::new();
+        for sender in senders.values_mut() {
+            let mut around: Option<(i64, i64)> = None;
+            for samples in sender.given_up.iter_mut().filter(|samples| !samples.has_arrived && has_arrived(samples)) {
+                samples.has_arrived = true;
+                let (from, until) = around.unwrap_or(samples.around);
+                around = Some((from.min(samples.around.0), until.max(samples.around.1)));
+            }
+            found.extend(around.map(|around| (Labels::from_pairs(&sender.labels), around)));
+        }
+        *is_stored &= found.is_empty();
+        found
     }
 
     fn start_watching(&self, sender: &SenderInfo, times: Sender, now: i64) {

@@ -9,21 +9,50 @@
 //! For example, the bucket fails at 12:00, and the receiver is restarted at 12:05. The bucket returns at 12:10. Answers have a warning until
 //! the sender has delivered the ten minutes.
 //!
-//! The invariant: a backlog ends only if all these series have caught up, or have made no progress while this member could accept them.
+//! The invariant: a backlog ends only if all these series have caught up, or have made no progress while this member could accept them. If
+//! the samples that were given up still arrive, they are a [late backlog](super::late).
 
-use super::targets::samples_of;
-use super::times::{BACKLOG_WITHIN, DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
+use super::targets::{Key, samples_of};
+use super::times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
 use super::{Deliveries, MAX_FOLLOWED, MAX_SENDERS, Sampled, is_rule_result};
 use farview_head::record::{self, RecordWriter, SeriesId};
 use farview_head::{Head, SeriesRef, Stream};
 use farview_model::{Labels, Matcher, Slots, TimeRange, is_stale_nan};
 use farview_storeapi::{RefusedSamples, SenderInfo};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// A series has caught up if its next sample is at most this much overdue, in ms.
 const CAUGHT_UP_WITHIN: i64 = 10_000;
 /// Time without progress after which a series has caught up if it has reached the end of the refusals, in ms.
 const IDLE_FOR: i64 = 20_000;
+/// Maximum number of series of a backlog that are watched after it was given up.
+const MAX_WATCHED: usize = 16;
+
+/// The samples of a series that were given up, as the bucket has them. The fields are in the order by which equal ones are joined.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct GivenUp {
+    /// They are between these times, in ms.
+    pub(super) around: (i64, i64),
+    #[serde(with = "hex")]
+    series: SeriesId,
+    /// The hash of its external labels.
+    stream: u64,
+    pub(super) has_arrived: bool,
+}
+
+impl GivenUp {
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.around == other.around && self.series == other.series && self.stream == other.stream
+    }
+
+    /// Returns whether one of these streams, which have the hash of their labels, has some of the samples.
+    fn is_in(&self, streams: &BTreeMap<u64, &Stream>) -> bool {
+        let times = TimeRange::new(self.around.0.saturating_add(1), self.around.1.saturating_sub(1));
+        let samples = streams.get(&self.stream).map(|stream| samples_of(stream, &self.series, times));
+        samples.is_some_and(|samples| !samples.timestamps.is_empty() || !samples.histogram_timestamps.is_empty())
+    }
+}
 
 /// A series by which a backlog is followed. Times are in ms.
 struct Followed {
@@ -70,6 +99,11 @@ impl Followed {
         all.sort_unstable();
         let intervals = all.array_windows().filter(|[a, b]| !a.1 && !b.1).map(|[a, b]| b.0 - a.0);
         self.interval = intervals.chain(self.interval).min();
+        // The time of a resumed backlog is between two samples.
+        let previous = all.iter().rfind(|(time, _)| *time <= self.complete).filter(|_| self.slot.is_none());
+        if let Some((time, _)) = previous.filter(|(time, _)| Some(self.complete - time) <= self.interval) {
+            self.complete = *time;
+        }
         let before = (self.complete, self.after_gap.take());
         for (time, is_end) in all.into_iter().filter(|(time, _)| *time > before.0) {
             if !self.has_ended && self.is_gap(time, last_refusal) {
@@ -105,10 +139,8 @@ impl Followed {
         let delay = now - self.complete - self.interval.unwrap_or(0);
         if self.has_ended && self.last == Some(self.complete) {
             None
-        } else if self.complete < self.refused.maxt {
+        } else if self.after_gap.is_some() || self.complete < outage_until.max(self.refused.maxt) {
             Some(DROPPED_AFTER)
-        } else if self.after_gap.is_some() || self.complete < outage_until {
-            Some(BACKLOG_WITHIN)
         } else {
             (delay > CAUGHT_UP_WITHIN).then_some(IDLE_FOR)
         }
@@ -133,12 +165,25 @@ impl Backlog {
     }
 
     fn follow(&mut self, id: SeriesId, series: Followed) {
-        let refused = series.refused;
-        let known = self.series.entry(id).or_insert(series);
-        known.refused = known.refused.union(refused);
+        let known = self.series.remove(&id);
+        let refused = known.as_ref().map_or(series.refused, |known| known.refused.union(series.refused));
+        let earlier = known.filter(|known| known.refused.mint <= series.refused.mint).unwrap_or(series);
+        self.series.insert(id, Followed { refused, ..earlier });
         if self.series.len() > MAX_FOLLOWED {
             self.series.pop_last();
         }
+    }
+
+    /// Returns some samples of the time of the refusals that have not arrived.
+    fn given_up(&self) -> Vec<GivenUp> {
+        let describe = |(id, series): (&SeriesId, &Followed)| {
+            let last = series.outage_until(&self.refused, self.last_refusal?).max(series.refused.maxt);
+            let around = (series.complete, series.after_gap.unwrap_or(last + 1));
+            let stream = series.external.hash64();
+            let is_missing = series.after_gap.is_some() || series.complete < last;
+            is_missing.then_some(GivenUp { around, series: *id, stream, has_arrived: false })
+        };
+        self.series.iter().filter_map(describe).take(MAX_WATCHED).collect()
     }
 
     /// Reads the progress. Returns whether samples are still outstanding.
@@ -157,7 +202,8 @@ impl Backlog {
             let Some(patience) = series.patience(outage_until, now).filter(|_| is_held) else { return false };
             // A series may always be late. Beyond the outage, it makes progress only if its delay shrinks.
             let delay = now - series.complete;
-            if has_advanced && (patience > IDLE_FOR || delay < series.shortest_delay - 1_000) {
+            let is_within_outage = patience > IDLE_FOR || series.complete <= last_refusal;
+            if has_advanced && (is_within_outage || delay < series.shortest_delay - 1_000) {
                 series.shortest_delay = series.shortest_delay.min(delay);
                 self.active = now;
             }
@@ -212,8 +258,27 @@ impl Deliveries {
         is_new
     }
 
-    /// Reads the progress of the backlogs from the series in `slots`, and removes those that are over.
-    pub(super) fn update_backlogs(&self, head: &Head, slots: Slots, now: i64) {
+    /// Reads the progress of the backlogs from the series in `slots`, and removes those that are over. Returns those that have begun to arrive
+    /// after they were given up, each with the time before it.
+    pub(super) fn update_backlogs(
+        &self,
+        head: &Head,
+        slots: Slots,
+        is_steady: impl Fn(&Labels) -> bool,
+        now: i64,
+    ) -> Vec<(Key, i64)> {
+        let streams = head.streams();
+        let streams = BTreeMap::from_iter(streams.iter().map(|stream| (stream.external().hash64(), &**stream)));
+        let mut late = Vec::new();
+        for (labels, (after, before)) in self.late.end_given_up(|samples| samples.is_in(&streams)) {
+            // With this beginning, the outage does not get longer. Otherwise a series that is always late would be given up again and again.
+            let began = now.saturating_sub(before.saturating_sub(after));
+            let refused = Some(RefusedSamples { began, until: after });
+            let sender = SenderInfo { labels, refused, backlog_after: Some(after), ..SenderInfo::default() };
+            // Rules wait for the rest.
+            self.resume_backlog(&sender);
+            late.push(((sender.labels, String::new()), after));
+        }
         let mut backlogs = self.backlogs.lock();
         for (sender, backlog) in backlogs.iter_mut().filter(|(_, backlog)| backlog.is_resumed) {
             let first = backlog.arrived_until + 1;
@@ -224,7 +289,15 @@ impl Deliveries {
                 backlog.is_resumed = false;
             }
         }
-        backlogs.retain(|_, backlog| backlog.update(head, slots, now));
+        for (labels, backlog) in backlogs.extract_if(.., |_, backlog| !backlog.update(head, slots, now)) {
+            // The gaps of a steady sender are watched anyway, and rules may still wait for it.
+            if is_steady(&labels) {
+                continue;
+            }
+            let name = self.name(&(labels.clone(), String::new()));
+            self.late.watch_given_up(&SenderInfo { name, labels, ..SenderInfo::default() }, backlog.given_up(), now);
+        }
+        late
     }
 
     /// Returns some series of a sender that have a sample from a time on, in ms, and no stale marker. Each has its external labels.

@@ -98,18 +98,18 @@ fn a_backlog_lasts_while_a_gap_behind_the_newest_samples_shrinks() {
 }
 
 #[test]
-fn a_gap_that_stays_ends_a_backlog_after_a_minute() {
+fn a_gap_that_stays_ends_a_backlog_after_two_minutes() {
     let sender = Refused::new(&["errors"], [101, 200]);
     sender.send("errors", 100..=100);
     let arrived = |second| {
         sender.send("errors", 200..=second);
         sender.arrived(second)
     };
-    assert_eq!([200, 230, 250, 260].map(arrived), [Some(100), Some(100), Some(100), None]);
+    assert_eq!([200, 260, 310, 320].map(arrived), [Some(100), Some(100), Some(100), None]);
 }
 
 #[test]
-fn a_late_series_has_a_backlog_only_while_it_gains() {
+fn beyond_the_outage_a_late_series_has_a_backlog_only_while_it_gains() {
     let sender = Refused::new(&["errors"], [400, 410]);
     for step in 1..=10 {
         sender.send("errors", 100..=100 + step * 30);
@@ -119,7 +119,7 @@ fn a_late_series_has_a_backlog_only_while_it_gains() {
         sender.send("errors", 400..=400 + step * 10);
         sender.arrived(510 + step * 10).is_some()
     };
-    assert_eq!([1, 2].map(is_behind), [true, false]);
+    assert_eq!([1, 2, 3].map(is_behind), [true, true, false]);
 }
 
 #[test]
@@ -129,4 +129,69 @@ fn series_that_have_ended_or_were_rejected_are_not_awaited() {
     assert_eq!(sender.arrived(201), Some(100));
     sender.deliveries.note_rejection(&[sender.send("rejected", 0..=0)]);
     assert_eq!(sender.arrived(202), None);
+}
+
+#[tokio::test]
+async fn samples_that_were_given_up_are_a_late_backlog_also_for_the_next_member() {
+    let sender = Refused::new(&["errors"], [101, 400]);
+    sender.send("errors", 100..=120);
+    assert_eq!([400, 519, 520].map(|second| sender.arrived(second)), [Some(120), Some(120), None]);
+    let sender = Refused { deliveries: restart(sender.deliveries, 520_000).await, ..sender };
+    sender.send("errors", 590..=600);
+    assert!(sender.arrived(600).is_none() && late_minutes(&sender.deliveries).is_empty());
+    sender.send("errors", 130..=300);
+    assert_eq!([601, 602].map(|second| sender.arrived(second)), [Some(120), Some(300)]);
+    assert_eq!(late_minutes(&sender.deliveries), [[2, 10]]);
+    sender.send("errors", 300..=660);
+    assert_eq!(sender.arrived(660), None);
+    assert_eq!(late_minutes(&sender.deliveries), [[2, 10]]);
+}
+
+#[test]
+fn a_resumed_backlog_lasts_until_its_first_sample_has_arrived() {
+    let old = Refused::new(&["errors"], [101, 200]);
+    let info = announced(&old.deliveries, &old.head, 200_000).unwrap();
+    let sender = Refused { deliveries: deliveries(), ..old };
+    assert!(sender.deliveries.resume_backlog(&info));
+    sender.send("errors", 110..=210);
+    assert_eq!([210, 211].map(|second| sender.arrived(second)), [Some(100), Some(90)]);
+    sender.send("errors", 100..=100);
+    assert_eq!(sender.arrived(212), None);
+}
+
+#[test]
+fn a_job_that_has_ended_has_a_backlog_while_it_delivers_slowly() {
+    let sender = Refused::new(&["errors"], [125, 200]);
+    for step in 0..=10 {
+        sender.send("errors", 100..=100 + step * 10);
+        assert!(sender.arrived(200 + step * 12).is_some(), "{step}");
+    }
+}
+
+#[test]
+fn a_series_that_is_always_late_has_no_backlog_for_ever() {
+    let head = Head::new(0);
+    let deliveries = deliveries();
+    let refused =
+        Sampled { times: TimeRange::new(10 * MINUTE, 10 * MINUTE), ..add(&head, "cloud", [0, 5 * MINUTE], 1.0) };
+    deliveries.note_backlog(vec![refused], Slots::ALL, 20 * MINUTE);
+    let has_backlog = |minute: &i64| {
+        // The refused request is repeated only after five minutes.
+        add(&head, "cloud", minutes(10..=minute - 10).step_by(5).filter(|_| *minute >= 25), 1.0);
+        announced(&deliveries, &head, minute * MINUTE).is_some()
+    };
+    assert!((20..120).filter(has_backlog).max() < Some(35));
+    assert_eq!(late_minutes(&deliveries), [[9, 25]]);
+}
+
+#[test]
+fn a_steady_sender_that_is_cut_off_after_a_refusal_has_no_late_backlog() {
+    let head = Head::new(0);
+    let deliveries = deliveries();
+    let refused = Sampled { times: TimeRange::new(21 * MINUTE, 21 * MINUTE), ..add(&head, "up", minutes(0..=20), 1.0) };
+    deliveries.note_backlog(vec![refused], Slots::ALL, 21 * MINUTE);
+    minutes(21..=30).for_each(|time| drop(announced(&deliveries, &head, time)));
+    add(&head, "up", minutes(21..=31), 1.0);
+    announced(&deliveries, &head, 31 * MINUTE);
+    assert!(late_minutes(&deliveries).is_empty());
 }
