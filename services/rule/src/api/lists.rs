@@ -52,7 +52,7 @@ impl ListsMethod {
         samples.first()?;
         let history = &self.shared.history;
         let added = history.added_labels(group?).await.ok()?;
-        history.find_tenant_label(&samples, output, &added).await;
+        history.find_tenant_label(&samples, true, output, &added).await;
         encode(&samples, matchers, |labels| history.with_added(labels, output, &added))
     }
 

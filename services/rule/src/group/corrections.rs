@@ -327,7 +327,7 @@ impl RuleRun {
             let of_rule = Labels::from_pairs(&entry.rule.labels).with(&name);
             let result = |sample: &Sample| Sample::float(sample.labels.with(&of_rule), sample.t, sample.value);
             let results = Vec::from_iter(answer.samples.iter().map(result));
-            shared.history.find_tenant_label(&results, &shared.output, &added).await;
+            shared.history.find_tenant_label(&results, true, &shared.output, &added).await;
         }
         let stored_labels = |labels: &Labels| shared.history.with_added(labels, &shared.output, &added);
         let common =

@@ -78,8 +78,9 @@ impl Inputs {
             // They cannot be read when they are needed, because the destination fails then.
             replica_labels = Box::pin(scope.shared.history.removed_labels(scope.group())).await;
             if let Ok(added) = Box::pin(scope.shared.history.added_labels(scope.group())).await {
-                for results in [&self.examples, &self.samples] {
-                    Box::pin(scope.shared.history.find_tenant_label(results, &scope.shared.output, &added)).await;
+                for (results, is_needed) in [(&self.examples, false), (&self.samples, true)] {
+                    Box::pin(scope.shared.history.find_tenant_label(results, is_needed, &scope.shared.output, &added))
+                        .await;
                 }
             }
         }

@@ -23,8 +23,9 @@ const MAX_COMPARED: usize = 50;
 pub(crate) struct TenantLabel {
     /// Its name in the results, and that of the added label.
     names: Option<(String, String)>,
-    /// The time of the next search and the delay before it in ms, by the metric and by whether several results were compared.
-    searches: BTreeMap<(String, bool), (i64, i64)>,
+    /// The time of the next search and the delay before it in ms, by the metric, by whether several results were compared, and by
+    /// whether these were needed.
+    searches: BTreeMap<(String, bool, bool), (i64, i64)>,
 }
 
 /// Returns the names for [`TenantLabel`] if a result that was `sent` is `stored` with one of its own values in an added label.
@@ -130,8 +131,9 @@ impl History {
         self.tenant_label.lock().names.is_some()
     }
 
-    /// Finds out whether it does, by looking for some of these results.
-    pub(crate) async fn find_tenant_label(&self, results: &[Sample], output: &Output, added: &Labels) {
+    /// Finds out whether it does, by looking for some of these results. `is_needed` tells that they are about to get their labels. That
+    /// must not wait for the delay after a search that came before the first result was visible.
+    pub(crate) async fn find_tenant_label(&self, results: &[Sample], is_needed: bool, output: &Output, added: &Labels) {
         let mut left = if added.is_empty() { &[] } else { results };
         while let [first, ..] = left
             && !self.has_tenant_label()
@@ -139,7 +141,7 @@ impl History {
             let metric = first.labels.metric_name();
             let (own, others) = left.split_at(left.iter().take_while(|one| one.labels.metric_name() == metric).count());
             left = others;
-            if !self.is_search_due(metric, own.len() > 1) || output.stored_labels(&first.labels).is_none() {
+            if !self.is_search_due(metric, own.len() > 1, is_needed) || output.stored_labels(&first.labels).is_none() {
                 continue;
             }
             let sent =
@@ -160,10 +162,10 @@ impl History {
         }
     }
 
-    fn is_search_due(&self, metric: &str, has_several: bool) -> bool {
+    fn is_search_due(&self, metric: &str, has_several: bool, is_needed: bool) -> bool {
         let now = crate::clock::now();
         let searches = &mut self.tenant_label.lock().searches;
-        let (next, delay) = searches.entry((metric.to_owned(), has_several)).or_default();
+        let (next, delay) = searches.entry((metric.to_owned(), has_several, is_needed)).or_default();
         let is_due = *next <= now;
         if is_due {
             *delay = crate::clock::doubled(*delay, SEARCH_DELAYS.1).max(SEARCH_DELAYS.0);
