@@ -64,7 +64,9 @@ struct Followed {
     /// The time up to which it has no gap, and its next sample after that.
     complete: i64,
     after_gap: Option<i64>,
-    /// Its last sample when it was last read, and the shortest time between two of its samples.
+    /// The number of its samples between that gap and the last refusal. The sender may have dropped those of the gap.
+    beyond_gap: usize,
+    /// Its last sample when it was last read, and the usual time between two of its samples.
     last: Option<i64>,
     interval: Option<i64>,
     /// The shortest delay with which it has been complete.
@@ -80,6 +82,7 @@ impl Followed {
             refused,
             complete: refused.mint - 1,
             after_gap: None,
+            beyond_gap: 0,
             last: None,
             interval: None,
             shortest_delay: i64::MAX,
@@ -90,22 +93,24 @@ impl Followed {
     /// Reads its new samples. Returns whether it has come further.
     fn read(&mut self, stream: &Stream, id: &SeriesId, last_refusal: i64) -> bool {
         let last = stream.last_sample(id);
+        let is_first = self.last.is_none();
         if std::mem::replace(&mut self.last, last) == last && self.after_gap.is_none() {
             return false;
         }
-        let samples = samples_of(stream, id, TimeRange::new(self.complete - 2 * MAX_INTERVAL, i64::MAX));
+        let from = if is_first { i64::MIN } else { self.complete - 2 * MAX_INTERVAL };
+        let samples = samples_of(stream, id, TimeRange::new(from, i64::MAX));
         let floats = samples.timestamps.iter().zip(&samples.values).map(|(time, value)| (*time, is_stale_nan(*value)));
         let mut all = Vec::from_iter(floats.chain(samples.histogram_timestamps.iter().map(|time| (*time, false))));
+        all.retain(|(time, _)| is_plausible(*time));
         all.sort_unstable();
-        let intervals = all.array_windows().filter(|[a, b]| !a.1 && !b.1).map(|[a, b]| b.0 - a.0);
-        self.interval = intervals.chain(self.interval).min();
-        // The time of a resumed backlog is between two samples.
-        let previous = all.iter().rfind(|(time, _)| *time <= self.complete).filter(|_| self.slot.is_none());
-        if let Some((time, _)) = previous.filter(|(time, _)| Some(self.complete - time) <= self.interval) {
-            self.complete = *time;
+        let mut intervals = Vec::from_iter(all.array_windows().map(|[a, b]| b.0 - a.0));
+        intervals.sort_unstable();
+        self.interval = intervals.get(intervals.len().saturating_sub(1) / 2).copied().or(self.interval);
+        if is_first {
+            self.go_back(&all[..all.partition_point(|(time, _)| *time <= self.complete)]);
         }
         let before = (self.complete, self.after_gap.take());
-        for (time, is_end) in all.into_iter().filter(|(time, _)| *time > before.0) {
+        for &(time, is_end) in all.iter().filter(|(time, _)| *time > before.0) {
             if !self.has_ended && self.is_gap(time, last_refusal) {
                 self.after_gap = Some(time);
                 break;
@@ -113,20 +118,39 @@ impl Followed {
             self.complete = time;
             self.has_ended = is_end;
         }
+        let beyond_gap = all.iter().filter(|(time, _)| self.complete < *time && *time <= last_refusal).count();
+        let has_more = beyond_gap > std::mem::replace(&mut self.beyond_gap, beyond_gap);
         // On the far side of a gap, the first sample that arrives may just be the present.
-        self.complete > before.0 || before.1.is_some() && self.after_gap != before.1
+        self.complete > before.0 || has_more || before.1.is_some() && self.after_gap != before.1
+    }
+
+    /// Begins at one of its `earlier` samples, each with whether it is a stale marker. The time of a resumed backlog is between two samples.
+    /// And another process may have refused older samples, which leaves a gap shortly before the refused ones.
+    fn go_back(&mut self, earlier: &[(i64, bool)]) {
+        let Some(interval) = self.interval else { return };
+        let mut next = self.refused.mint;
+        for &(time, _) in earlier.iter().rev().take_while(|(_, is_end)| !is_end) {
+            let is_gap = next - time > interval + interval / 2;
+            if is_gap || next == self.refused.mint && self.slot.is_none() {
+                self.complete = time;
+            }
+            if is_gap || self.refused.mint - time > MIN_PAUSE {
+                return;
+            }
+            next = time;
+        }
     }
 
     /// Returns whether samples are missing before one at this time.
     fn is_gap(&self, time: i64, last_refusal: i64) -> bool {
-        let is_first = self.complete < self.refused.mint;
-        match (self.slot, self.interval) {
-            (Some(_), _) if is_first => time > self.refused.mint,
-            (_, None) => false,
+        let lacks_refused = self.slot.is_some() && self.complete < self.refused.mint && time > self.refused.mint;
+        let longest = |interval: i64| match self.complete {
+            complete if complete == self.refused.mint - 1 => interval,
             // After the refusals, a short gap is rather a scrape that was missed.
-            (_, Some(interval)) if self.complete >= last_refusal => time - self.complete > interval + QUEUE_SPREAD,
-            (_, Some(interval)) => time - self.complete > interval + interval / 2,
-        }
+            complete if complete >= last_refusal => interval + QUEUE_SPREAD,
+            _ => interval + interval / 2,
+        };
+        lacks_refused || self.interval.is_some_and(|interval| time - self.complete > longest(interval))
     }
 
     /// Returns the time up to which it needs samples to cover the refusals of its sender. Each series has its own usual delay.

@@ -195,3 +195,40 @@ fn a_steady_sender_that_is_cut_off_after_a_refusal_has_no_late_backlog() {
     announced(&deliveries, &head, 31 * MINUTE);
     assert!(late_minutes(&deliveries).is_empty());
 }
+
+#[test]
+fn a_gap_just_before_the_first_refused_sample_is_part_of_the_backlog() {
+    let sender = Refused::new(&[], [0; 2]);
+    let series = Sampled { times: TimeRange::new(900_000, 900_000), ..sender.send("errors", 0..=90) };
+    sender.deliveries.note_backlog(vec![series], Slots::ALL, 901_000);
+    sender.send("errors", 880..=910);
+    assert_eq!(sender.arrived(910), Some(90));
+    sender.send("errors", 100..=910);
+    assert_eq!(sender.arrived(911), None);
+}
+
+#[test]
+fn a_resumed_backlog_waits_for_the_first_sample_of_a_new_series() {
+    let sender = Refused::new(&[], [0; 2]);
+    let labels = Labels::from_pairs([("cluster", "far west"), ("tenant_id", "t")]);
+    let refused = Some(farview_storeapi::RefusedSamples { began: 101_000, until: 200_000 });
+    sender.deliveries.resume_backlog(&SenderInfo {
+        labels,
+        refused,
+        backlog_after: Some(99_999),
+        ..SenderInfo::default()
+    });
+    sender.send("errors", 110..=210);
+    assert_eq!([210, 211].map(|second| sender.arrived(second)), [Some(100); 2]);
+    sender.send("errors", 100..=100);
+    assert_eq!(sender.arrived(212), None);
+}
+
+#[test]
+fn a_backlog_goes_on_behind_samples_that_were_dropped() {
+    let sender = Refused::new(&["errors"], [101, 400]);
+    for step in 0..10 {
+        sender.send("errors", 200..=200 + step * 20);
+        assert_eq!(sender.arrived(400 + step * 30), Some(100), "{step}");
+    }
+}
