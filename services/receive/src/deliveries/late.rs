@@ -15,8 +15,8 @@
 
 use super::refusals::GivenUp;
 use super::silences::{Compared, Silence};
-use super::stragglers::StoredStraggler;
 use super::targets::Target;
+use farview_head::record::SeriesId;
 use farview_journal::LATE_BACKLOGS;
 use farview_model::{Labels, Slots, TimeRange};
 use farview_objstore::{Bucket, BucketError};
@@ -61,6 +61,29 @@ impl Missed {
         let inside = TimeRange::new(self.around.0 + 1, self.around.1 - 1);
         let own = targets.filter(|target| target.instance() == self.instance && target.job() == self.job);
         own.map(|target| target.times(inside).len()).sum()
+    }
+}
+
+/// A [straggler](super::stragglers) that rules have passed, as the bucket has it. Times are in ms. The fields are in the order by which equal ones are joined.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct StoredStraggler {
+    /// The time of its last sample.
+    pub(super) last: i64,
+    #[serde(with = "hex")]
+    pub(super) series: SeriesId,
+    /// The hash of its external labels.
+    pub(super) stream: u64,
+    /// Whether it has gone on.
+    pub(super) is_over: bool,
+    pub(super) job: String,
+    pub(super) instance: String,
+    pub(super) after: i64,
+    pub(super) missing: i64,
+}
+
+impl StoredStraggler {
+    fn is_same(&self, other: &Self) -> bool {
+        self.last == other.last && self.series == other.series && self.stream == other.stream
     }
 }
 

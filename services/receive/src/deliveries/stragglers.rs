@@ -19,6 +19,7 @@
 //! before, or it is reported. For one that seems explained, that holds for an hour in which this member runs.
 
 use super::is_rule_result;
+use super::late::StoredStraggler;
 use super::rhythm::interval_of;
 use super::scrapes::is_relabelled;
 use super::targets::{Key, Target, Targets, by_replica, samples_of};
@@ -27,7 +28,6 @@ use farview_head::SeriesRef;
 use farview_head::record::SeriesId;
 use farview_model::{METRIC_NAME, Slots, TimeRange};
 use farview_storeapi::SenderInfo;
-use serde::{Deserialize, Serialize};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -71,29 +71,6 @@ impl Straggler {
 
     fn is_worth_waiting(&self) -> bool {
         self.is_expected && !self.is_single
-    }
-}
-
-/// A straggler that rules have passed, as the bucket has it. Times are in ms. The fields are in the order by which equal ones are joined.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct StoredStraggler {
-    /// The time of its last sample.
-    pub(super) last: i64,
-    #[serde(with = "hex")]
-    series: SeriesId,
-    /// The hash of its external labels.
-    stream: u64,
-    /// Whether it has gone on.
-    pub(super) is_over: bool,
-    job: String,
-    instance: String,
-    after: i64,
-    missing: i64,
-}
-
-impl StoredStraggler {
-    pub(super) fn is_same(&self, other: &Self) -> bool {
-        self.last == other.last && self.series == other.series && self.stream == other.stream
     }
 }
 
