@@ -100,15 +100,19 @@ async fn an_alert_on_a_stuck_queue_goes_on_although_rules_do_not_wait_for_it() {
     // The samples leave the range in 25 to 40 seconds.
     let end = (now() - 60_000) / 15_000 * 15_000;
     let until = |last: i64| scrapes(end - 30 * 60_000, last).into_iter().map(|time| (time, 1.0));
-    let mut pushed = Vec::from_iter(["stuck", "own-times"].map(|node| series("", "up", node, until(end + 6 * 60_000))));
-    pushed.extend([
+    let mut pushed = vec![
+        series("", "up", "stuck", until(end + 6 * 60_000)),
         // Another series has stopped long before.
         series("", "other", "stuck", until(end - 3 * 60_000)),
         series("", "hot", "stuck", until(end)),
-        series("", "hot", "own-times", until(end).map(|(time, value)| (time + 1, value))),
-    ]);
+    ];
+    // The ruler needs more than one query to compare their last samples with the scrapes.
+    for node in (0..33).map(|number| format!("own-times-{number}")) {
+        pushed.push(series("", "up", &node, until(end + 6 * 60_000)));
+        pushed.push(series("", "hot", &node, until(end).map(|(time, value)| (time + 1, value))));
+    }
     push(&url, &pushed).await;
-    let is_end = |alert: &Received| alert.labels["instance"] == "own-times" && !alert.is_firing();
+    let is_end = |alert: &Received| alert.labels["instance"] == "own-times-0" && !alert.is_firing();
     let after = arrival(&inbox, "Hot", 0, is_end).await.arrived;
     let alert = arrival(&inbox, "Hot", after, |alert: &Received| alert.labels["instance"] == "stuck").await;
     assert!(alert.is_firing() && alert.annotations["missing_data"].to_string().contains("west"), "{alert:?}");

@@ -32,8 +32,10 @@ const OVERDUE_AFTER: i64 = 30_000;
 const LAST_SCRAPE_WITHIN: i64 = 3 * 60_000;
 /// Maximum time for which an alert is kept after its series have resumed, in ms. Rates need two samples, and recorded series an evaluation.
 const MAX_GRACE: i64 = 2 * 60_000;
-/// Maximum number of later stops that one search compares with the scrapes.
-const MAX_COMPARED: usize = 16;
+/// Maximum number of later stops that one query compares with the scrapes.
+const MAX_COMPARED: usize = 32;
+/// The label with the position of a stop in that query.
+const STOP_LABEL: &str = "farview_stop";
 const TARGET_LABELS: [&str; 2] = ["job", "instance"];
 
 /// Returns the alerts that may have ended before a silence was known. `t` is the time of the evaluation, in ms.
@@ -237,10 +239,17 @@ impl Search<'_> {
             }
         }
         // Another queue may have got stuck since. Its series have the times of their scrapes.
-        for ((time, target), results) in later.into_iter().rev().take(MAX_COMPARED) {
-            let text = format!("timestamp({})", narrowed(UP, &target.with(&self.sender.labels)));
-            if times_of(scope, &text, time, OVERDUE_AFTER).await?.iter().any(|(_, scrape)| *scrape == time) {
-                results.into_iter().for_each(|results| found.entry(results).or_default().push(time));
+        for stops in Vec::from_iter(later).chunks(MAX_COMPARED) {
+            let last_scrape = |(number, ((time, target), _)): (usize, &((i64, Labels), _))| {
+                let up = narrowed(UP, &target.with(&self.sender.labels));
+                format!(r#"label_replace(timestamp({up} @ {}), "{STOP_LABEL}", "{number}", "", "")"#, seconds(*time))
+            };
+            let text = Vec::from_iter(stops.iter().enumerate().map(last_scrape)).join(" or ");
+            for (labels, scrape) in times_of(scope, &text, self.times.maxt, OVERDUE_AFTER).await? {
+                let ((time, _), results) = stops.get(labels.get(STOP_LABEL)?.parse::<usize>().ok()?)?;
+                for results in results.iter().filter(|_| scrape == *time) {
+                    found.entry(results.clone()).or_default().push(scrape);
+                }
             }
         }
         Some(found)
