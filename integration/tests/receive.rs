@@ -522,6 +522,38 @@ async fn the_backlog_of_a_refused_sender_outlasts_the_loss_of_the_disk_or_of_the
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_sender_has_a_backlog_after_a_time_without_receivers_although_all_disks_are_lost() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = s3(dir.path()).await;
+    let disk = dir.path().join("disk");
+    std::fs::create_dir(&disk).unwrap();
+    let bucket = format!("--objstore.config={}", server.yaml("bucket"));
+    let (mut all, url) = start_all(&disk, &[&bucket, "--no-farview.compaction"]).await;
+    let stopped = now() - 120_000;
+    push(&url, stopped - 10_000).await;
+    all.kill().await.unwrap();
+    let states = std::fs::read_dir(dir.path().join("bucket/farview/flushed")).unwrap();
+    for path in states.map(|entry| entry.unwrap().path()) {
+        let mut state: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+        state["running_at"] = stopped.into();
+        std::fs::write(path, state.to_string()).unwrap();
+    }
+    std::fs::remove_dir_all(&disk).unwrap();
+    std::fs::create_dir(&disk).unwrap();
+    all.restart().unwrap();
+    all.ready().await.unwrap();
+    let has_backlog = |answer: &Answer| answer.warnings().iter().any(|text| text.contains("it has a backlog"));
+    let answer = all.until(COUNT, &[], "the samples", |answer| count(answer) == SERIES).await.unwrap();
+    assert!(has_backlog(&answer), "{answer:?}");
+    for step in 0..=12 {
+        push(&url, stopped + step * 10_000).await;
+    }
+    let answer = all.until(COUNT, &[], "the end of the backlog", |answer| !has_backlog(answer)).await.unwrap();
+    assert!(count(&answer) == 14 * SERIES || !answer.is_complete(), "{answer:?}");
+    assert!(!all.log().contains("has delivered a backlog"), "{}", all.log());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_sample_is_lost_while_the_bucket_is_away() {
     let dir = tempfile::tempdir().unwrap();
     let server = s3(dir.path()).await;

@@ -314,6 +314,7 @@ impl farview_bootstrap::App for App {
         let series_memory = fit_memory("--farview.journal-memory", limits.series_memory.get(), 50);
         let mut receiver = Receiver::new(Arc::clone(&journal), rules, metrics.clone(), series_memory, &process.facts);
         receiver.step_aside = membership.step_aside.clone();
+        receiver.deliveries.downtime = Arc::clone(&membership.downtime);
         receiver.thanos_peers = Some(ThanosPeers::new(Arc::clone(&membership.members)));
         let receiver = Arc::new(receiver);
         let labels = CommonLabels {

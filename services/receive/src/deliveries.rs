@@ -2,7 +2,7 @@
 //!
 //! A sender is a tenant and the values of some labels, such as `cluster`. Two things show that its samples are outstanding. A steady sender
 //! has sent `up` for 15 minutes, and is expected to go on. And a sender whose request was [refused](refusals) has a backlog, until the series of that
-//! request have reached the present.
+//! request have reached the present. [`past_outages`] notices the samples that arrive after that.
 //!
 //! Both are read from the series in memory, so it does not matter which member gets the requests. Each member announces what its own slots
 //! show, and the query services put that together. [`outage`] follows the other series of a sender that is late.
@@ -24,6 +24,7 @@ mod late;
 mod newcomers;
 mod origins;
 mod outage;
+mod past_outages;
 mod progress;
 mod refusals;
 mod rhythm;
@@ -51,10 +52,12 @@ use newcomers::Newcomers;
 use origins::Origins;
 use outage::{Interrupted, LastSamples, Outage};
 use parking_lot::Mutex;
+use past_outages::OldSamples;
 use refusals::Backlog;
 use silences::Silence;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use stopped::Stopped;
 use stragglers::Stragglers;
@@ -114,6 +117,11 @@ pub(crate) struct Deliveries {
     pub(crate) late: LateBacklogs,
     /// The time of the first start of the receivers, in ms.
     pub(crate) first_start: OnceLock<i64>,
+    /// See [`farview_member::Membership::downtime`].
+    pub(crate) downtime: Arc<OnceLock<TimeRange>>,
+    /// Whether a round has announced the backlogs that were outstanding at the start.
+    has_taken_over: AtomicBool,
+    old_samples: Mutex<OldSamples>,
     newcomers: Mutex<Newcomers>,
     stragglers: Mutex<Stragglers>,
     unseen: Mutex<Unseen>,
@@ -137,6 +145,11 @@ impl Deliveries {
     pub(crate) fn announced(&self, slots: Slots) -> Option<Vec<SenderInfo>> {
         let (senders, read) = &*self.announced.lock();
         (self.sender_labels.is_none() || read.contains_all(slots)).then(|| senders.clone())
+    }
+
+    /// Returns whether the next round over these slots takes over the backlogs of earlier processes.
+    pub(crate) fn has_to_take_over(&self, slots: Slots) -> bool {
+        !slots.is_empty() && self.late.read.initialized() && !self.has_taken_over.load(Ordering::Acquire)
     }
 
     fn is_sender_label(&self, name: &str) -> bool {
@@ -186,7 +199,10 @@ impl Deliveries {
         // A round must get all of them together.
         let mut found = Unseen::default();
         let history_until = journal.created().unwrap_or(i64::MIN);
-        let add = |segment: &Head, created| found.add_segment(segment, history_until, created);
+        let add = |segment: &Head, created| {
+            found.add_segment(segment, history_until, created);
+            self.note_segment(segment, created);
+        };
         journal.examine_last_segments(Duration::from_millis(QUEUE_SPREAD.unsigned_abs()), add).await?;
         self.unseen.lock().extend(found);
         Ok(())
@@ -245,7 +261,14 @@ impl Deliveries {
             let shards = senders.range((labels.clone(), String::new())..);
             shards.take_while(|(key, _)| key.0 == *labels).any(|(_, info)| info.is_steady)
         };
-        late.extend(self.update_backlogs(head, slots, is_steady, now));
+        let takes_over = self.has_to_take_over(slots);
+        if takes_over {
+            self.take_over_outages(head, slots, is_steady, now);
+        }
+        if !slots.is_empty() {
+            late.extend(self.check_old_samples(&senders, &targets, now));
+        }
+        self.update_backlogs(head, slots, now);
         for (labels, backlog) in self.backlogs.lock().iter() {
             let info = senders
                 .entry((labels.clone(), String::new()))
@@ -257,6 +280,7 @@ impl Deliveries {
         self.add_other_tenants(&mut senders);
         let of_rulers = streams.iter().flat_map(|stream| self.follow_rulers(stream, slots, now)).take(MAX_SENDERS);
         *self.announced.lock() = (senders.values().cloned().chain(of_rulers).collect(), slots);
+        self.has_taken_over.fetch_or(takes_over, Ordering::Release);
         // A ruler that learns of a backlog must also learn that a part of it is outstanding.
         for (sender, after) in late.into_iter().filter_map(|(key, after)| Some((senders.get(&key)?, after))) {
             self.late.report(sender, after, now);

@@ -4,25 +4,30 @@ use crate::receiver::Receiver;
 use farview_objstore::Bucket;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// Time between two checks for new findings, and between two attempts.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// Time between two reads while old samples arrive.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Reads and stores the findings in the folder of the journal. Does not return.
 pub(crate) async fn keep(receiver: Arc<Receiver>, folder: Bucket) {
     tokio::join!(store(&receiver, &folder), read_last_segments(&receiver));
 }
 
-/// Stores the findings of this member. Reads those of the others whenever it gets other slots.
+/// Stores the findings of this member. Reads those of the others whenever it gets other slots, and while old samples arrive.
 async fn store(receiver: &Receiver, folder: &Bucket) {
     let Receiver { journal, deliveries, thanos_peers, rules, .. } = receiver;
     let mut read_for = None;
+    let mut synced = Instant::now();
     loop {
         let slots = Some(journal.slots());
         let has_other_slots = slots != read_for;
         let mut results = Vec::new();
-        if rules.tenants.flags.expects_senders && (has_other_slots || !deliveries.late.is_stored()) {
+        let is_outdated = synced.elapsed() >= REFRESH_INTERVAL && deliveries.has_old_samples();
+        if rules.tenants.flags.expects_senders && (has_other_slots || is_outdated || !deliveries.late.is_stored()) {
+            synced = Instant::now();
             results.push(deliveries.late.sync(folder, journal.now()).await);
         }
         if let Some(peers) = thanos_peers.as_ref().filter(|peers| has_other_slots || !peers.is_stored()) {

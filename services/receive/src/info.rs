@@ -76,7 +76,8 @@ impl Info for ReceiverInfo {
             shards.slots = Slots::default();
         }
         // Slots that are announced without their senders would hide that one of them is silent.
-        if has_new_backlog || deliveries.announced(shards.slots).is_none() {
+        if has_new_backlog || deliveries.has_to_take_over(shards.slots) || deliveries.announced(shards.slots).is_none()
+        {
             let receiver = Arc::clone(&self.receiver);
             let round = move || receiver.follow_senders();
             tokio::task::spawn_blocking(round).await.map_err(|error| Status::internal(error.to_string()))?;

@@ -32,6 +32,8 @@ const MIN_PART_BYTES: usize = 64 << 10;
 const MAX_REPLICAS: usize = 256;
 /// The first series of a request that are [`Sampled`], and the distance between the further ones.
 const SAMPLED: (u64, u64) = (16, 64);
+/// A series is also sampled if it is this much older than the previous ones, in ms.
+const SAMPLED_IF_OLDER: i64 = 20_000;
 
 /// The settings that apply to all requests.
 pub(crate) struct Rules {
@@ -146,14 +148,21 @@ fn compress((writer, batch): &mut (RecordWriter, Batch), min_bytes: usize) -> Re
     Ok(())
 }
 
+/// Returns whether a sender drops the samples that get this status.
+fn is_final(status: StatusCode) -> bool {
+    status != StatusCode::SERVICE_UNAVAILABLE
+}
+
 /// A request that is being decoded.
 pub(crate) struct Intake {
     pub(crate) memory: Memory,
     pub(crate) outcome: Outcome,
     /// The series with the least ID, by which senders are compared.
     pub(crate) witness: Option<Witness>,
-    /// Some of its series. If it is refused, they show when its sender has caught up.
+    /// Some of its series, with an old one if there is any. If it is refused, they show when its sender has caught up.
     pub(crate) sampled: Vec<Sampled>,
+    /// The series that would be in `sampled`, but were refused for good.
+    pub(crate) rejected: Vec<Sampled>,
     /// All series with [late scrapes](is_late_scrape).
     pub(crate) late_scrapes: Vec<Sampled>,
     rules: Arc<Rules>,
@@ -176,6 +185,7 @@ impl Intake {
             outcome,
             witness,
             sampled: Vec::new(),
+            rejected: Vec::new(),
             late_scrapes: Vec::new(),
             rules,
             verdict,
@@ -310,11 +320,14 @@ impl Intake {
         let stream = &mut self.streams[place];
         if let Some((first, last)) = samples.first().zip(samples.last()) {
             let times = TimeRange::new(first.time, last.time);
+            let is_sampled = self.outcome.sent_series <= SAMPLED.0
+                || self.outcome.sent_series.is_multiple_of(SAMPLED.1)
+                || first.time < stream.times.mint.saturating_sub(SAMPLED_IF_OLDER);
             stream.times = stream.times.union(times);
-            let is_sampled =
-                self.outcome.sent_series <= SAMPLED.0 || self.outcome.sent_series.is_multiple_of(SAMPLED.1);
+            let is_rejected = stream.refusal.as_ref().is_some_and(|refusal| is_final(refusal.status));
+            let sampled = if is_rejected { &mut self.rejected } else { &mut self.sampled };
             let is_late = is_late_scrape(labels, first.time, self.now);
-            let lists = [is_sampled.then_some(&mut self.sampled), is_late.then_some(&mut self.late_scrapes)];
+            let lists = [is_sampled.then_some(sampled), is_late.then_some(&mut self.late_scrapes)];
             for list in lists.into_iter().flatten() {
                 self.memory.add(self.key.len() + size_of::<Sampled>())?;
                 list.push(Sampled { external: stream.external.clone(), key: self.key.clone(), times });
@@ -415,6 +428,7 @@ impl Intake {
     /// has refused any.
     pub(crate) fn resolve(&mut self, place: usize, known: &HashSet<SeriesId>) -> Result<Option<String>, Refusal> {
         let mut is_limited = false;
+        let mut rejected = HashSet::new();
         for LimitedSeries { key, samples, restriction } in std::mem::take(&mut self.streams[place].limited) {
             if known.contains(&record::id(&key)) || restriction.admit(self.now) {
                 self.key = key;
@@ -422,8 +436,12 @@ impl Intake {
             } else {
                 is_limited |= restriction.status() == StatusCode::TOO_MANY_REQUESTS;
                 self.outcome.reject(restriction.status(), samples.len(), || restriction.notice().text);
+                rejected.extend(is_final(restriction.status()).then_some(key));
             }
         }
+        let external = &self.streams[place].external;
+        let is_rejected = |series: &mut Sampled| series.external == *external && rejected.contains(&series.key);
+        self.rejected.extend(self.sampled.extract_if(.., is_rejected));
         Ok(is_limited.then(|| self.streams[place].tenant.clone()))
     }
 
@@ -436,5 +454,30 @@ impl Intake {
             batches.entry(window).or_default().append(Batch { records: records.finish(), ..batch });
         }
         batches
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::Metrics;
+
+    #[test]
+    fn the_sampled_series_include_an_old_one_and_are_kept_beside_a_rejected_sample() {
+        let config = farview_config::parse::<crate::Config>(Vec::<String>::new()).unwrap();
+        let metrics = Metrics::register(&mut Default::default());
+        let rules = Arc::new(crate::app::rules(config.tenants, &config.write, &config.limits, &metrics).unwrap());
+        let memory = rules.memory.request().unwrap();
+        let now = 2 * rules.max_age;
+        let sender = Sender { tenant: "t".to_owned(), ..Sender::default() };
+        let mut intake = Intake::new(rules, Arc::default(), sender, now, memory);
+        for time in [0].into_iter().chain([now; 30]).chain([now - 60_000]) {
+            let samples = vec![Sample { time, start: 0, value: Value::Float(1.0) }];
+            intake.add(&mut Series { labels: vec![("__name__", "a")], samples, ..Series::default() }).unwrap();
+        }
+        assert_eq!(intake.outcome.rejected_samples(), 1);
+        assert!(intake.rejected.is_empty());
+        let times = Vec::from_iter(intake.sampled.iter().map(|series| series.times.mint));
+        assert_eq!(times, [[now; 15].as_slice(), &[now - 60_000]].concat());
     }
 }

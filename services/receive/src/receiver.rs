@@ -206,7 +206,11 @@ impl Receiver {
         let written = self.write(&sender.tenant, &mut intake).await;
         let now = self.journal.now();
         let is_repeated = written.as_ref().is_err_and(|refusal| refusal.status == StatusCode::SERVICE_UNAVAILABLE);
-        if !is_repeated && (written.is_err() || !intake.outcome.rejected.is_empty()) {
+        self.deliveries.note_rejection(&intake.rejected);
+        if written.is_ok() {
+            self.deliveries.note_accepted(&intake.sampled, arrived);
+        }
+        if written.is_err() && !is_repeated {
             self.deliveries.note_rejection(&intake.sampled);
         } else if is_repeated || now - arrived >= HELD_UP_AFTER {
             let slots = if self.journal.is_open() { self.journal.slots() } else { Slots::ALL };

@@ -13,7 +13,7 @@
 //!
 //! The invariant: the times of a late backlog are never forgotten. Beyond a limit, they are joined with those of the next one.
 
-use super::refusals::GivenUp;
+use super::past_outages::PastOutage;
 use super::silences::{Compared, Silence};
 use super::targets::Target;
 use farview_head::record::SeriesId;
@@ -30,7 +30,7 @@ use tokio::sync::SetOnce;
 pub(super) const WATCHED_FOR: i64 = 7 * 24 * 3_600_000;
 /// Time for which the doctor is told of a late backlog, in ms.
 const REPORTED_FOR: i64 = 3 * 3_600_000;
-/// Maximum number of senders with watched gaps.
+/// Maximum number of senders with watched gaps, and of those with their own outages.
 const MAX_SENDERS: usize = 1_000;
 /// Number of entries from which new silences and the entries of query services are ignored.
 const MAX_ENTRIES: usize = 10_000;
@@ -40,6 +40,8 @@ const MAX_TIMES: usize = 64;
 const MAX_RESULTS: usize = 5_000;
 /// The name of the entry for the results of rules.
 const RESULTS: &str = SenderInfo::RESULTS;
+/// The name of the entry for the outages of all senders.
+const ALL_SENDERS: &str = "all senders";
 
 /// Scrapes of a target that no replica has delivered.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -99,8 +101,8 @@ struct Sender {
     silences: Vec<Silence>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     stragglers: Vec<StoredStraggler>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    given_up: Vec<GivenUp>,
+    #[serde(skip_serializing_if = "Vec::is_empty", alias = "given_up")]
+    outages: Vec<PastOutage>,
     /// For each late backlog, the time of the scrape before it and the time of its arrival, in ms.
     late: Vec<(i64, i64)>,
     /// In the entry [`RESULTS`], the metrics for which a ruler has waited.
@@ -125,10 +127,8 @@ impl Sender {
         self.stragglers.sort_by(|a, b| b.cmp(a));
         self.stragglers.dedup_by(|a, b| a.is_same(b));
         self.stragglers.truncate(MAX_TIMES);
-        self.given_up.retain(|samples| now.saturating_sub(samples.around.1) < WATCHED_FOR);
-        self.given_up.sort_by(|a, b| b.cmp(a));
-        self.given_up.dedup_by(|a, b| a.is_same(b));
-        self.given_up.truncate(MAX_TIMES);
+        self.outages.retain(|outage| now.saturating_sub(outage.around.1) < WATCHED_FOR);
+        PastOutage::join(&mut self.outages);
         self.late.sort_unstable();
         self.late.dedup_by(|next, kept| {
             let overlaps = next.0 <= kept.1;
@@ -152,7 +152,7 @@ impl Sender {
     }
 
     fn is_watched(&self) -> bool {
-        !self.gaps.is_empty() || !self.silences.is_empty() || !self.stragglers.is_empty() || !self.given_up.is_empty()
+        !self.gaps.is_empty() || !self.silences.is_empty() || !self.stragglers.is_empty() || !self.outages.is_empty()
     }
 
     fn times(&self) -> impl Iterator<Item = TimeRange> {
@@ -171,7 +171,7 @@ fn add(all: &mut Senders, others: Senders, now: i64) {
         own.gaps.extend(other.gaps);
         own.silences.extend(other.silences);
         own.stragglers.extend(other.stragglers);
-        own.given_up.extend(other.given_up);
+        own.outages.extend(other.outages);
         own.late.extend(other.late);
         own.metrics.extend(other.metrics);
         for (metric, reach) in other.reaches {
@@ -244,28 +244,44 @@ impl LateBacklogs {
         }
     }
 
-    /// Watches the refused samples of a sender for which rules no longer wait.
-    pub(super) fn watch_given_up(&self, sender: &SenderInfo, given_up: Vec<GivenUp>, now: i64) {
-        if !given_up.is_empty() {
-            self.start_watching(sender, Sender { given_up, ..Sender::default() }, now);
-        }
+    /// Watches an outage of a sender, or of all senders.
+    pub(super) fn watch_outage(&self, sender: Option<&SenderInfo>, outage: PastOutage, now: i64) {
+        let State { senders, is_stored, .. } = &mut *self.state.lock();
+        let has_outages = |sender: &Sender| !sender.outages.is_empty();
+        let has_room = |sender: &&SenderInfo| {
+            senders.get(&sender.name).is_some_and(has_outages)
+                || senders.len() < MAX_ENTRIES && senders.values().filter(|one| has_outages(one)).count() < MAX_SENDERS
+        };
+        let entry = match sender.filter(has_room) {
+            Some(sender) => {
+                let entry = senders.entry(sender.name.clone()).or_default();
+                entry.labels = sender.labels.to_map();
+                entry
+            }
+            // Rules do not wait for all senders.
+            None if outage.is_awaited() => return,
+            None => senders.entry(ALL_SENDERS.to_owned()).or_default(),
+        };
+        entry.outages.push(outage);
+        entry.normalize(now);
+        *is_stored = false;
     }
 
-    /// Stops watching the samples for which `has_arrived` returns true. Returns the labels of their senders, each with the times around them.
-    pub(super) fn end_given_up(&self, has_arrived: impl Fn(&GivenUp) -> bool) -> Vec<(Labels, (i64, i64))> {
-        let State { senders, is_stored, .. } = &mut *self.state.lock();
-        let mut found = Vec::new();
-        for sender in senders.values_mut() {
-            let mut around: Option<(i64, i64)> = None;
-            for samples in sender.given_up.iter_mut().filter(|samples| !samples.has_arrived && has_arrived(samples)) {
-                samples.has_arrived = true;
-                let (from, until) = around.unwrap_or(samples.around);
-                around = Some((from.min(samples.around.0), until.max(samples.around.1)));
-            }
-            found.extend(around.map(|around| (Labels::from_pairs(&sender.labels), around)));
-        }
-        *is_stored &= found.is_empty();
-        found
+    /// Returns the outages that have affected a sender.
+    pub(super) fn outages(&self, name: &str) -> Vec<PastOutage> {
+        let senders = &self.state.lock().senders;
+        [name, ALL_SENDERS]
+            .into_iter()
+            .filter_map(|name| senders.get(name))
+            .flat_map(|one| one.outages.clone())
+            .collect()
+    }
+
+    /// Returns all outages, each with the labels of its sender.
+    pub(super) fn all_outages(&self) -> Vec<(Labels, PastOutage)> {
+        let senders = &self.state.lock().senders;
+        let all = senders.values().flat_map(|sender| sender.outages.iter().map(move |outage| (sender, outage)));
+        all.map(|(sender, outage)| (Labels::from_pairs(&sender.labels), *outage)).collect()
     }
 
     fn start_watching(&self, sender: &SenderInfo, times: Sender, now: i64) {
@@ -361,6 +377,12 @@ impl LateBacklogs {
         senders.get(RESULTS).into_iter().flat_map(|all| all.metrics.iter().chain(all.reaches.keys())).cloned().collect()
     }
 
+    /// Returns whether a metric is one of [`Self::recorded_metrics`].
+    pub(super) fn is_recorded(&self, metric: &str) -> bool {
+        let senders = &self.state.lock().senders;
+        senders.get(RESULTS).is_some_and(|all| all.metrics.contains(metric) || all.reaches.contains_key(metric))
+    }
+
     /// Records an entry that a query service or a ruler has sent. It has the same form as those of [`Self::announced`].
     pub(crate) fn adopt(&self, entry: &SenderInfo, now: i64) {
         if entry.name == RESULTS {
@@ -451,6 +473,13 @@ mod tests {
         assert_eq!(all, once);
         assert_eq!(all["west"].late.len(), MAX_TIMES);
         assert!(late.iter().all(|(from, _)| all["west"].times().any(|times| times.contains(*from))));
+    }
+
+    #[test]
+    fn the_samples_that_an_earlier_version_has_given_up_are_an_outage() {
+        let text = r#"{"west": {"given_up": [{"around": [1, 9], "series": "00", "stream": 7, "has_arrived": false}]}}"#;
+        let read: Senders = serde_json::from_str(text).unwrap();
+        assert_eq!(read["west"].outages, [PastOutage { around: (1, 9), began: 0, ended: 0 }]);
     }
 
     #[test]

@@ -9,50 +9,23 @@
 //! For example, the bucket fails at 12:00, and the receiver is restarted at 12:05. The bucket returns at 12:10. Answers have a warning until
 //! the sender has delivered the ten minutes.
 //!
-//! The invariant: a backlog ends only if all these series have caught up, or have made no progress while this member could accept them. If
-//! the samples that were given up still arrive, they are a [late backlog](super::late).
+//! The invariant: a backlog ends only if all these series have caught up, or if no samples have arrived for a while although this member
+//! could accept them. Its times are then a [past outage](super::past_outages).
 
-use super::targets::{Key, samples_of};
+use super::past_outages::PastOutage;
+use super::targets::samples_of;
 use super::times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
 use super::{Deliveries, MAX_FOLLOWED, MAX_SENDERS, Sampled, is_rule_result};
 use farview_head::record::{self, RecordWriter, SeriesId};
 use farview_head::{Head, SeriesRef, Stream};
 use farview_model::{Labels, Matcher, Slots, TimeRange, is_stale_nan};
 use farview_storeapi::{RefusedSamples, SenderInfo};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// A series has caught up if its next sample is at most this much overdue, in ms.
 const CAUGHT_UP_WITHIN: i64 = 10_000;
 /// Time without progress after which a series has caught up if it has reached the end of the refusals, in ms.
 const IDLE_FOR: i64 = 20_000;
-/// Maximum number of series of a backlog that are watched after it was given up.
-const MAX_WATCHED: usize = 16;
-
-/// The samples of a series that were given up, as the bucket has them. The fields are in the order by which equal ones are joined.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct GivenUp {
-    /// They are between these times, in ms.
-    pub(super) around: (i64, i64),
-    #[serde(with = "hex")]
-    series: SeriesId,
-    /// The hash of its external labels.
-    stream: u64,
-    pub(super) has_arrived: bool,
-}
-
-impl GivenUp {
-    pub(super) fn is_same(&self, other: &Self) -> bool {
-        self.around == other.around && self.series == other.series && self.stream == other.stream
-    }
-
-    /// Returns whether one of these streams, which have the hash of their labels, has some of the samples.
-    fn is_in(&self, streams: &BTreeMap<u64, &Stream>) -> bool {
-        let times = TimeRange::new(self.around.0.saturating_add(1), self.around.1.saturating_sub(1));
-        let samples = streams.get(&self.stream).map(|stream| samples_of(stream, &self.series, times));
-        samples.is_some_and(|samples| !samples.timestamps.is_empty() || !samples.histogram_timestamps.is_empty())
-    }
-}
 
 /// A series by which a backlog is followed. Times are in ms.
 struct Followed {
@@ -176,16 +149,32 @@ pub(super) struct Backlog {
     series: BTreeMap<SeriesId, Followed>,
     pub(super) refused: RefusedSamples,
     pub(super) arrived_until: i64,
-    /// Whether it is from another process, and its series are still to be chosen.
+    /// Whether its series are still to be chosen, for example because it is from another process.
     is_resumed: bool,
     /// The time of the last refusal, and of the last refusal or progress. For a resumed one, they begin when this member has its series.
     last_refusal: Option<i64>,
     active: i64,
+    /// The time before its first sample.
+    after: i64,
+    /// The shortest age with which a sample was refused. The samples of some senders are always old.
+    usual_delay: i64,
+    /// Whether it was passed on to the bucket.
+    is_recorded: bool,
 }
 
 impl Backlog {
     fn new(refused: RefusedSamples, arrived_until: i64, is_resumed: bool) -> Self {
-        Self { series: BTreeMap::new(), refused, arrived_until, is_resumed, last_refusal: None, active: 0 }
+        Self {
+            series: BTreeMap::new(),
+            refused,
+            arrived_until,
+            is_resumed,
+            last_refusal: None,
+            active: 0,
+            after: arrived_until,
+            usual_delay: (refused.began - refused.until).max(0),
+            is_recorded: false,
+        }
     }
 
     fn follow(&mut self, id: SeriesId, series: Followed) {
@@ -198,16 +187,10 @@ impl Backlog {
         }
     }
 
-    /// Returns some samples of the time of the refusals that have not arrived.
-    fn given_up(&self) -> Vec<GivenUp> {
-        let describe = |(id, series): (&SeriesId, &Followed)| {
-            let last = series.outage_until(&self.refused, self.last_refusal?).max(series.refused.maxt);
-            let around = (series.complete, series.after_gap.unwrap_or(last + 1));
-            let stream = series.external.hash64();
-            let is_missing = series.after_gap.is_some() || series.complete < last;
-            is_missing.then_some(GivenUp { around, series: *id, stream, has_arrived: false })
-        };
-        self.series.iter().filter_map(describe).take(MAX_WATCHED).collect()
+    /// Returns the times of the samples that its sender could not deliver.
+    fn outage(&self) -> TimeRange {
+        let until = self.last_refusal.map_or(i64::MIN, |time| time - self.usual_delay);
+        TimeRange::new(self.after, until.max(self.refused.until).max(self.after))
     }
 
     /// Reads the progress. Returns whether samples are still outstanding.
@@ -217,12 +200,14 @@ impl Backlog {
             self.active = now;
             return true;
         };
-        let mut longest_patience = if self.is_resumed { DROPPED_AFTER } else { 0 };
+        let mut longest_patience = 0;
+        let mut has_lost_series = false;
         self.series.retain(|id, series| {
             let has_advanced =
                 head.stream(&series.external).is_some_and(|stream| series.read(&stream, id, last_refusal));
             let is_held = slots.is_empty() || series.slot.map_or(series.last.is_some(), |slot| slots.contains(slot));
             let outage_until = series.outage_until(&self.refused, last_refusal);
+            has_lost_series |= !is_held;
             let Some(patience) = series.patience(outage_until, now).filter(|_| is_held) else { return false };
             // A series may always be late. Beyond the outage, it makes progress only if its delay shrinks.
             let delay = now - series.complete;
@@ -234,6 +219,14 @@ impl Backlog {
             longest_patience = longest_patience.max(patience);
             true
         });
+        // Their slots have moved to a member that may not know this backlog.
+        if has_lost_series && self.series.is_empty() {
+            self.is_resumed = true;
+            self.active = now;
+        }
+        if self.is_resumed {
+            longest_patience = DROPPED_AFTER;
+        }
         let complete = self.series.values().map(|series| series.complete).min();
         self.arrived_until = complete.filter(|_| !self.is_resumed).unwrap_or(self.arrived_until);
         longest_patience > 0 && now - self.active < longest_patience
@@ -254,19 +247,30 @@ impl Deliveries {
             let refused = RefusedSamples { began: now, until: times.maxt };
             let backlog = backlogs.entry(sender).or_insert_with(|| Backlog::new(refused, times.mint - 1, false));
             backlog.refused.until = backlog.refused.until.max(times.maxt);
+            backlog.after = backlog.after.min(times.mint - 1);
+            backlog.usual_delay = backlog.usual_delay.min(now - times.maxt).max(0);
             backlog.last_refusal = Some(now);
             backlog.active = now;
             backlog.follow(record::id(&key), Followed::new(external, Some(slot), times));
         }
     }
 
-    /// Records a request of which samples were refused for good. Its sender does not repeat them, so its series show no backlog.
+    /// Records series that were refused for good. Their sender does not repeat them, so they show no backlog.
     pub(crate) fn note_rejection(&self, series: &[Sampled]) {
-        let mut backlogs = self.backlogs.lock();
-        for Sampled { external, key, .. } in series.iter().take(if backlogs.is_empty() { 0 } else { usize::MAX }) {
+        for Sampled { external, key, .. } in series {
             let sender = self.sender(external, record::labels(key).unwrap_or_default().iter());
-            backlogs.entry(sender).and_modify(|backlog| drop(backlog.series.remove(&record::id(key))));
+            self.backlogs.lock().entry(sender).and_modify(|backlog| drop(backlog.series.remove(&record::id(key))));
         }
+    }
+
+    /// Records that old samples of a sender have arrived. Returns whether it has a backlog. `now` is in ms.
+    pub(super) fn note_progress(&self, sender: &Labels, times: TimeRange, now: i64) -> bool {
+        let mut backlogs = self.backlogs.lock();
+        let Some(backlog) = backlogs.get_mut(sender) else { return false };
+        if backlog.outage().overlaps(times) {
+            backlog.active = now;
+        }
+        true
     }
 
     /// Continues a backlog that another process has announced. Returns whether it is new to this one.
@@ -282,27 +286,8 @@ impl Deliveries {
         is_new
     }
 
-    /// Reads the progress of the backlogs from the series in `slots`, and removes those that are over. Returns those that have begun to arrive
-    /// after they were given up, each with the time before it.
-    pub(super) fn update_backlogs(
-        &self,
-        head: &Head,
-        slots: Slots,
-        is_steady: impl Fn(&Labels) -> bool,
-        now: i64,
-    ) -> Vec<(Key, i64)> {
-        let streams = head.streams();
-        let streams = BTreeMap::from_iter(streams.iter().map(|stream| (stream.external().hash64(), &**stream)));
-        let mut late = Vec::new();
-        for (labels, (after, before)) in self.late.end_given_up(|samples| samples.is_in(&streams)) {
-            // With this beginning, the outage does not get longer. Otherwise a series that is always late would be given up again and again.
-            let began = now.saturating_sub(before.saturating_sub(after));
-            let refused = Some(RefusedSamples { began, until: after });
-            let sender = SenderInfo { labels, refused, backlog_after: Some(after), ..SenderInfo::default() };
-            // Rules wait for the rest.
-            self.resume_backlog(&sender);
-            late.push(((sender.labels, String::new()), after));
-        }
+    /// Reads the progress of the backlogs from the series in `slots`, and removes those that are over.
+    pub(super) fn update_backlogs(&self, head: &Head, slots: Slots, now: i64) {
         let mut backlogs = self.backlogs.lock();
         for (sender, backlog) in backlogs.iter_mut().filter(|(_, backlog)| backlog.is_resumed) {
             let first = backlog.arrived_until + 1;
@@ -313,15 +298,19 @@ impl Deliveries {
                 backlog.is_resumed = false;
             }
         }
-        for (labels, backlog) in backlogs.extract_if(.., |_, backlog| !backlog.update(head, slots, now)) {
-            // The gaps of a steady sender are watched anyway, and rules may still wait for it.
-            if is_steady(&labels) {
-                continue;
+        backlogs.retain(|labels, backlog| {
+            let is_outstanding = backlog.update(head, slots, now);
+            // With an entry from its beginning, the next process knows it even if this one loses its disk.
+            if !std::mem::replace(&mut backlog.is_recorded, true) || !is_outstanding {
+                let TimeRange { mint, maxt } = backlog.outage();
+                let ended = if is_outstanding { 0 } else { now.max(backlog.refused.began) };
+                let outage = PastOutage { around: (mint, maxt), began: backlog.refused.began, ended };
+                let name = self.name(&(labels.clone(), String::new()));
+                let sender = SenderInfo { name, labels: labels.clone(), ..SenderInfo::default() };
+                self.late.watch_outage(Some(&sender), outage, now);
             }
-            let name = self.name(&(labels.clone(), String::new()));
-            self.late.watch_given_up(&SenderInfo { name, labels, ..SenderInfo::default() }, backlog.given_up(), now);
-        }
-        late
+            is_outstanding
+        });
     }
 
     /// Returns some series of a sender that have a sample from a time on, in ms, and no stale marker. Each has its external labels.

@@ -68,6 +68,17 @@ impl JournalState {
         bucket.put(&self.key(), serde_json::to_vec(self).unwrap_or_default().into()).await
     }
 
+    /// Returns the state that [`Self::write`] would replace, if there is a valid one.
+    ///
+    /// # Errors
+    /// If the object cannot be read.
+    pub async fn read_stored(&self, bucket: &Bucket) -> Result<Option<Self>, BucketError> {
+        match bucket.get(&self.key(), MAX_STATE_BYTES).await {
+            Err(error) if error.is_not_found() => Ok(None),
+            text => Ok(serde_json::from_slice(&text?).ok()),
+        }
+    }
+
     /// Returns the key of the stored state. Members in several clusters can have the same name, so that of a volume depends on its labels.
     pub fn key(&self) -> String {
         if !self.is_volume {

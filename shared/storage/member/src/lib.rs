@@ -19,14 +19,14 @@ use farview_journal::{
     JournalStore, JournalTimeline, Timing,
 };
 use farview_leaf::{LeafLimits, LeafService};
-use farview_model::{Budget, Labels, Slots};
+use farview_model::{Budget, Labels, Slots, TimeRange};
 use farview_objstore::{Bucket, BucketConfig, BucketMetrics, Rights};
 use farview_proto::farview::journal_server::JournalServer;
 use farview_shards::{Division, Member, Members, Shards};
 use farview_siblings::{Kind, Need, Peers, Siblings, StepAside};
 use farview_storeapi::{StoreServer, fingerprints};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -123,6 +123,8 @@ pub struct Membership {
     pub inherited: Inheritance,
     /// The data that were declared gone, which it keeps for the query services.
     pub abandoned: AbandonedList,
+    /// The time from the last sign of a running receiver in the bucket to the start of this one. It is set before this one has slots.
+    pub downtime: Arc<OnceLock<TimeRange>>,
 }
 
 impl Membership {
@@ -155,6 +157,7 @@ impl Membership {
             folder: None,
             inherited: None,
             abandoned: AbandonedList::default(),
+            downtime: Arc::default(),
         })
     }
 
@@ -244,7 +247,7 @@ pub async fn join(
         inherited,
         ..Membership::new(String::new(), member, grpc, process)?
     };
-    let Membership { shards, members, step_aside, abandoned, .. } = membership.clone();
+    let Membership { shards, members, step_aside, abandoned, downtime, .. } = membership.clone();
     let folder = storage.folder();
     let name = shards.info().member;
     volume::record_losses(membership.inherited.clone(), &settings.folder.0, (&name, &state), &bucket, process);
@@ -279,7 +282,9 @@ pub async fn join(
             // Query services recognise pushed series by this prefix.
             slots.set_group(format!("journal-{}", id.get().map_or("", String::as_str)));
             tracing::info!(name = slots.info().member, journal = id.get(), "joining the journal");
-            state.begin(slots.info().group).await;
+            if let Some(times) = state.begin(slots.info().group).await {
+                downtime.get_or_init(|| times);
+            }
             joined.send_replace(true);
             tokio::select! {
                 () = member.run(slots.held(), |loaded| slots.has_loaded(loaded)) => {}

@@ -17,7 +17,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval at which the state is renewed, in ms.
 const RENEW_AFTER: i64 = 30_000;
 const RETRY_DELAY: Duration = Duration::from_secs(10);
-/// Maximum time for which a starting member waits for the first write.
+/// Maximum time for which a starting member waits for the first read, and for the first write.
 const FIRST_WAIT: Duration = Duration::from_secs(3);
 /// Maximum time for which a ruler waits for the states of the journals.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -76,21 +76,30 @@ impl<'a> StateWriter<'a> {
         Self { journal, bucket, state, written: None, renewed_at: 0, takes_writes }
     }
 
-    /// Writes the state that covers the first samples.
-    pub(crate) async fn begin(&mut self, group: String) {
+    /// Writes the state that covers the first samples. For a receiver, returns the time since the last member has run.
+    pub(crate) async fn begin(&mut self, group: String) -> Option<TimeRange> {
         self.state.group = group;
         self.renewed_at = self.bucket.now();
-        if self.takes_writes {
-            let _ = timeout(FIRST_WAIT, self.update()).await;
+        if !self.takes_writes {
+            return None;
         }
+        // The next member needs that time too if this one stops before it is ready.
+        match timeout(FIRST_WAIT, self.state.read_stored(self.bucket)).await {
+            Ok(Ok(stored)) => self.state.running_at = stored.map_or(0, |stored| stored.running_at.min(self.renewed_at)),
+            error => tracing::warn!(?error, "cannot read since when no receiver has run"),
+        }
+        let _ = timeout(FIRST_WAIT, self.update()).await;
+        Some(TimeRange::new(self.state.running_at, self.renewed_at)).filter(|times| times.mint > 0)
     }
 
-    /// Does not return. A member that is not ready may have left DNS, so it does not count as running.
+    /// Does not return. A member that is not ready may have left DNS, so it does not count as running. Nor does a receiver that
+    /// cannot write to its journal.
     pub(crate) async fn run(&mut self, shards: &Shards, is_ready: impl Fn() -> bool) {
         loop {
             sleep(CHECK_INTERVAL).await;
             let now = self.bucket.now();
-            let is_running = is_ready() && !shards.info().is_leaving;
+            let refuses_writes = self.takes_writes && self.journal.has_trouble();
+            let is_running = is_ready() && !shards.info().is_leaving && !refuses_writes;
             let last = if is_running { self.state.running_at } else { self.renewed_at };
             if now - last >= RENEW_AFTER && !self.unflushed().is_empty() {
                 self.renewed_at = now;

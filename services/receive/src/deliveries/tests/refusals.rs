@@ -66,6 +66,12 @@ impl Refused {
         add(&self.head, metric, seconds.step_by(10).map(|second| second * 1_000), 1.0)
     }
 
+    /// Like [`Self::send`], as a request that arrives at a second.
+    fn deliver(&self, metric: &str, seconds: std::ops::RangeInclusive<i64>, arrived: i64) {
+        let times = TimeRange::new(seconds.start() * 1_000, seconds.end() * 1_000);
+        self.deliveries.note_accepted(&[Sampled { times, ..self.send(metric, seconds) }], arrived * 1_000);
+    }
+
     fn arrived(&self, second: i64) -> Option<i64> {
         Some((announced(&self.deliveries, &self.head, second * 1_000)?.backlog_after? + 1) / 1_000)
     }
@@ -137,14 +143,114 @@ async fn samples_that_were_given_up_are_a_late_backlog_also_for_the_next_member(
     sender.send("errors", 100..=120);
     assert_eq!([400, 519, 520].map(|second| sender.arrived(second)), [Some(120), Some(120), None]);
     let sender = Refused { deliveries: restart(sender.deliveries, 520_000).await, ..sender };
-    sender.send("errors", 590..=600);
+    sender.deliver("errors", 590..=600, 600);
     assert!(sender.arrived(600).is_none() && late_minutes(&sender.deliveries).is_empty());
-    sender.send("errors", 130..=300);
-    assert_eq!([601, 602].map(|second| sender.arrived(second)), [Some(120), Some(300)]);
-    assert_eq!(late_minutes(&sender.deliveries), [[2, 10]]);
-    sender.send("errors", 300..=660);
+    sender.deliver("errors", 130..=300, 601);
+    assert_eq!([601, 602].map(|second| sender.arrived(second)), [Some(100), Some(300)]);
+    assert_eq!(late_minutes(&sender.deliveries), [[1, 10]]);
+    sender.deliver("errors", 300..=660, 660);
     assert_eq!(sender.arrived(660), None);
-    assert_eq!(late_minutes(&sender.deliveries), [[2, 10]]);
+    assert_eq!(late_minutes(&sender.deliveries), [[1, 10]]);
+}
+
+#[test]
+fn a_series_that_was_not_followed_is_a_late_backlog_only_with_samples_of_the_outage() {
+    for (seconds, expected) in [(0..=50, vec![]), (150..=160, vec![[1, 8]]), (300..=310, vec![])] {
+        let sender = Refused::new(&["fast"], [101, 200]);
+        sender.deliver("fast", 100..=210, 210);
+        assert_eq!(sender.arrived(210), None);
+        sender.deliver("slow", seconds.clone(), 500);
+        assert_eq!(sender.arrived(500).is_some(), !expected.is_empty(), "{seconds:?}");
+        assert_eq!(late_minutes(&sender.deliveries), expected, "{seconds:?}");
+    }
+}
+
+#[test]
+fn a_request_that_was_on_its_way_at_the_end_of_a_backlog_is_not_late() {
+    let sender = Refused::new(&["errors"], [101, 200]);
+    sender.send("errors", 100..=210);
+    assert_eq!(sender.arrived(211), None);
+    sender.deliver("errors", 100..=210, 210);
+    assert!(sender.arrived(212).is_none() && late_minutes(&sender.deliveries).is_empty());
+}
+
+#[test]
+fn a_backlog_outlasts_the_move_of_its_series_to_another_member() {
+    let sender = Refused::new(&["errors"], [101, 200]);
+    let followed = sender.send("errors", 0..=0);
+    let moved = RecordWriter::new(&followed.external).slot(&followed.key);
+    let slots = Slots::from_iter(Slots::ALL.iter().filter(|slot| *slot != moved));
+    let has_backlog = |second: i64| {
+        sender.deliveries.round(&sender.head, slots, second * 1_000);
+        sender.deliveries.announced(slots).unwrap().iter().any(|info| info.backlog_after.is_some())
+    };
+    assert_eq!([210, 300].map(has_backlog), [true; 2]);
+    sender.deliver("errors", 100..=150, 310);
+    assert_eq!([310, 420, 430].map(has_backlog), [true, true, false]);
+}
+
+#[tokio::test]
+async fn the_next_member_takes_an_outstanding_backlog_from_the_bucket() {
+    for is_delivered in [false, true] {
+        let sender = Refused::new(&["errors"], [101, 200]);
+        sender.send("errors", 100..=if is_delivered { 210 } else { 150 });
+        assert_eq!(sender.arrived(210).is_none(), is_delivered);
+        let sender = Refused { deliveries: restart(sender.deliveries, 211_000).await, ..sender };
+        assert_eq!([212, 213].map(|second| sender.arrived(second).is_none()), [is_delivered; 2]);
+    }
+}
+
+#[tokio::test]
+async fn senders_have_a_backlog_after_a_time_without_receivers() {
+    let start = async |downtime: std::ops::Range<i64>| {
+        let sender = Refused { head: Head::new(0), deliveries: restart(deliveries(), 0).await };
+        sender.deliveries.downtime.get_or_init(|| TimeRange::new(downtime.start * 1_000, downtime.end * 1_000));
+        sender.send("errors", 0..=90);
+        sender
+    };
+    assert_eq!(start(100..150).await.arrived(160), None, "a delay of under a minute is normal");
+    let sender = start(100..400).await;
+    assert_eq!([400, 401].map(|second| sender.arrived(second).is_some()), [true; 2]);
+    sender.deliver("errors", 100..=410, 410);
+    assert!(sender.arrived(410).is_none() && late_minutes(&sender.deliveries).is_empty());
+    let sender = start(300..400).await;
+    assert_eq!(sender.arrived(400), None, "it has ended before");
+    sender.deliver("new", 320..=330, 420);
+    assert!(sender.arrived(420).is_some());
+    assert_eq!(late_minutes(&sender.deliveries), [[5, 7]]);
+}
+
+#[test]
+fn beside_a_steady_agent_only_the_old_samples_of_other_sources_are_late() {
+    let cases = [("up", "node", false), ("job:errors:sum", "sdk", false), ("errors", "sdk", true)];
+    for (metric, job, is_late) in cases {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        let times = TimeRange::new(21 * MINUTE, 21 * MINUTE);
+        let send = |metric: &str, job: &str, times: Vec<i64>| {
+            add_labels(&head, "", &Labels::from_pairs([(METRIC_NAME, metric), ("job", job)]), times, 1.0)
+        };
+        let refused = Sampled { times, ..send("up", "node", minutes(0..=20).collect()) };
+        deliveries.note_backlog(vec![refused], Slots::ALL, 21 * MINUTE);
+        for time in minutes(21..=30) {
+            send("up", "node", vec![time]);
+            announced(&deliveries, &head, time);
+        }
+        deliveries.note_accepted(&[Sampled { times, ..send(metric, job, vec![times.mint]) }], 30 * MINUTE);
+        announced(&deliveries, &head, 30 * MINUTE);
+        assert_eq!(!late_minutes(&deliveries).is_empty(), is_late, "{metric}");
+    }
+}
+
+#[test]
+fn the_last_segment_of_a_stopped_member_shows_a_late_backlog() {
+    let sender = Refused::new(&["errors"], [101, 200]);
+    assert_eq!([200, 320].map(|second| sender.arrived(second)), [Some(100), None]);
+    let segment = Head::new(0);
+    add(&segment, "errors", [100_000], 1.0);
+    sender.deliveries.note_segment(&segment, 400_000);
+    sender.arrived(420);
+    assert_eq!(late_minutes(&sender.deliveries), [[1, 7]]);
 }
 
 #[test]
@@ -177,7 +283,11 @@ fn a_series_that_is_always_late_has_no_backlog_for_ever() {
     deliveries.note_backlog(vec![refused], Slots::ALL, 20 * MINUTE);
     let has_backlog = |minute: &i64| {
         // The refused request is repeated only after five minutes.
-        add(&head, "cloud", minutes(10..=minute - 10).step_by(5).filter(|_| *minute >= 25), 1.0);
+        if *minute >= 25 && minute % 5 == 0 {
+            let times = TimeRange::new(if *minute == 25 { 10 } else { minute - 10 } * MINUTE, (minute - 10) * MINUTE);
+            let request = Sampled { times, ..add(&head, "cloud", [times.mint, times.maxt], 1.0) };
+            deliveries.note_accepted(&[request], minute * MINUTE);
+        }
         announced(&deliveries, &head, minute * MINUTE).is_some()
     };
     assert!((20..120).filter(has_backlog).max() < Some(35));
@@ -191,7 +301,8 @@ fn a_steady_sender_that_is_cut_off_after_a_refusal_has_no_late_backlog() {
     let refused = Sampled { times: TimeRange::new(21 * MINUTE, 21 * MINUTE), ..add(&head, "up", minutes(0..=20), 1.0) };
     deliveries.note_backlog(vec![refused], Slots::ALL, 21 * MINUTE);
     minutes(21..=30).for_each(|time| drop(announced(&deliveries, &head, time)));
-    add(&head, "up", minutes(21..=31), 1.0);
+    let times = TimeRange::new(21 * MINUTE, 31 * MINUTE);
+    deliveries.note_accepted(&[Sampled { times, ..add(&head, "up", minutes(21..=31), 1.0) }], 31 * MINUTE);
     announced(&deliveries, &head, 31 * MINUTE);
     assert!(late_minutes(&deliveries).is_empty());
 }
