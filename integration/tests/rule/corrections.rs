@@ -60,7 +60,9 @@ async fn cut_off_node(dir: &Path) -> (Farview, String, i64) {
     let (receiver, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
     let end = (now() - 150_000) / 15_000 * 15_000;
     let first = end - 20 * 60_000;
-    let healthy = series("", "up", "healthy", ones(first, end + AFTER_CUT));
+    // A request is written in parts if it spans two blocks. With only its older part, the whole sender would be late.
+    push(&url, &[series("", "up", "healthy", ones(end, end + AFTER_CUT))]).await;
+    let healthy = series("", "up", "healthy", ones(first, end));
     push(&url, &[series("", "up", "cut-off", ones(first, end)), healthy]).await;
     (receiver, url, end)
 }
