@@ -522,6 +522,20 @@ async fn the_backlog_of_a_refused_sender_outlasts_the_loss_of_the_disk_or_of_the
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_sender_has_a_backlog_if_it_stops_waiting_for_the_answer() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = s3(dir.path()).await;
+    let bucket = format!("--objstore.config={}", server.yaml("bucket"));
+    let (all, url) = start_all(dir.path(), &[&bucket, "--no-farview.compaction"]).await;
+    let time = now();
+    push(&url, time - 1_000).await;
+    server.inject(|_, _| Some(Fault::Refuse(500, None)));
+    assert!(try_push(&url, time, Duration::from_secs(3)).await.unwrap_err().is_timeout());
+    let has_backlog = |answer: &Answer| answer.warnings().iter().any(|text| text.contains("it has a backlog"));
+    all.until(COUNT, &[], "the backlog", has_backlog).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_sender_has_a_backlog_after_a_time_without_receivers_although_all_disks_are_lost() {
     let dir = tempfile::tempdir().unwrap();
     let server = s3(dir.path()).await;

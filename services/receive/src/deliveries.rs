@@ -52,7 +52,7 @@ use newcomers::Newcomers;
 use origins::Origins;
 use outage::{Interrupted, LastSamples, Outage};
 use parking_lot::Mutex;
-use past_outages::OldSamples;
+use past_outages::{BucketFailure, OldSamples};
 use refusals::Backlog;
 use silences::Silence;
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,6 +121,7 @@ pub(crate) struct Deliveries {
     pub(crate) downtime: Arc<OnceLock<TimeRange>>,
     /// Whether a round has announced the backlogs that were outstanding at the start.
     has_taken_over: AtomicBool,
+    bucket_failure: Mutex<Option<BucketFailure>>,
     old_samples: Mutex<OldSamples>,
     newcomers: Mutex<Newcomers>,
     stragglers: Mutex<Stragglers>,
@@ -150,6 +151,11 @@ impl Deliveries {
     /// Returns whether the next round over these slots takes over the backlogs of earlier processes.
     pub(crate) fn has_to_take_over(&self, slots: Slots) -> bool {
         !slots.is_empty() && self.late.read.initialized() && !self.has_taken_over.load(Ordering::Acquire)
+    }
+
+    /// Returns whether rulers write a metric.
+    fn is_result(&self, metric: &str) -> bool {
+        is_rule_result(metric) || self.late.is_recorded(metric)
     }
 
     fn is_sender_label(&self, name: &str) -> bool {
@@ -257,18 +263,15 @@ impl Deliveries {
         let silent = BTreeSet::from_iter(silent.map(|info| &info.name));
         self.silent_labels.lock().retain(|name, _| silent.contains(name));
         self.note_waits(&senders, now);
-        let is_steady = |labels: &Labels| {
-            let shards = senders.range((labels.clone(), String::new())..);
-            shards.take_while(|(key, _)| key.0 == *labels).any(|(_, info)| info.is_steady)
-        };
         let takes_over = self.has_to_take_over(slots);
         if takes_over {
-            self.take_over_outages(head, slots, is_steady, now);
+            self.take_over_outages(head, slots, now);
         }
+        let is_blocked = self.follow_bucket(head, slots, now);
         if !slots.is_empty() {
             late.extend(self.check_old_samples(&senders, &targets, now));
         }
-        self.update_backlogs(head, slots, now);
+        self.update_backlogs(head, slots, is_blocked, now);
         for (labels, backlog) in self.backlogs.lock().iter() {
             let info = senders
                 .entry((labels.clone(), String::new()))

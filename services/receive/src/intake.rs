@@ -165,6 +165,8 @@ pub(crate) struct Intake {
     pub(crate) rejected: Vec<Sampled>,
     /// All series with [late scrapes](is_late_scrape).
     pub(crate) late_scrapes: Vec<Sampled>,
+    /// The number of series that are accepted in any case, and that of the others. Each kind is sampled.
+    counts: [u64; 2],
     rules: Arc<Rules>,
     verdict: Arc<Verdict>,
     sender: Sender,
@@ -187,6 +189,7 @@ impl Intake {
             sampled: Vec::new(),
             rejected: Vec::new(),
             late_scrapes: Vec::new(),
+            counts: [0; 2],
             rules,
             verdict,
             sender,
@@ -318,13 +321,16 @@ impl Intake {
         });
         samples.sort_by_key(|sample| sample.time);
         let stream = &mut self.streams[place];
+        let restriction = stream.restrictions.iter().find(|restriction| restriction.applies_to(labels));
         if let Some((first, last)) = samples.first().zip(samples.last()) {
             let times = TimeRange::new(first.time, last.time);
-            let is_sampled = self.outcome.sent_series <= SAMPLED.0
-                || self.outcome.sent_series.is_multiple_of(SAMPLED.1)
+            let is_rejected = stream.refusal.as_ref().is_some_and(|refusal| is_final(refusal.status));
+            let count = &mut self.counts[usize::from(is_rejected || restriction.is_some())];
+            *count += 1;
+            let is_sampled = *count <= SAMPLED.0
+                || count.is_multiple_of(SAMPLED.1)
                 || first.time < stream.times.mint.saturating_sub(SAMPLED_IF_OLDER);
             stream.times = stream.times.union(times);
-            let is_rejected = stream.refusal.as_ref().is_some_and(|refusal| is_final(refusal.status));
             let sampled = if is_rejected { &mut self.rejected } else { &mut self.sampled };
             let is_late = is_late_scrape(labels, first.time, self.now);
             let lists = [is_sampled.then_some(sampled), is_late.then_some(&mut self.late_scrapes)];
@@ -337,7 +343,7 @@ impl Intake {
             self.outcome.reject(refusal.status, samples.len(), || refusal.text.clone());
             return Ok(());
         }
-        if let Some(restriction) = stream.restrictions.iter().find(|restriction| restriction.applies_to(labels)) {
+        if let Some(restriction) = restriction {
             self.memory
                 .add(self.key.len() + 2 * size_of::<LimitedSeries>() + samples.capacity() * size_of::<Sample>())?;
             let key = self.key.clone();
@@ -428,9 +434,16 @@ impl Intake {
     /// has refused any.
     pub(crate) fn resolve(&mut self, place: usize, known: &HashSet<SeriesId>) -> Result<Option<String>, Refusal> {
         let mut is_limited = false;
+        let mut accepted = Vec::new();
         let mut rejected = HashSet::new();
         for LimitedSeries { key, samples, restriction } in std::mem::take(&mut self.streams[place].limited) {
             if known.contains(&record::id(&key)) || restriction.admit(self.now) {
+                if let Some((first, last)) = samples.first().zip(samples.last())
+                    && accepted.len() < SAMPLED.0 as usize
+                {
+                    let times = TimeRange::new(first.time, last.time);
+                    accepted.push(Sampled { external: self.streams[place].external.clone(), key: key.clone(), times });
+                }
                 self.key = key;
                 self.put(place, &samples)?;
             } else {
@@ -442,6 +455,7 @@ impl Intake {
         let external = &self.streams[place].external;
         let is_rejected = |series: &mut Sampled| series.external == *external && rejected.contains(&series.key);
         self.rejected.extend(self.sampled.extract_if(.., is_rejected));
+        self.sampled.append(&mut accepted);
         Ok(is_limited.then(|| self.streams[place].tenant.clone()))
     }
 
@@ -478,6 +492,6 @@ mod tests {
         assert_eq!(intake.outcome.rejected_samples(), 1);
         assert!(intake.rejected.is_empty());
         let times = Vec::from_iter(intake.sampled.iter().map(|series| series.times.mint));
-        assert_eq!(times, [[now; 15].as_slice(), &[now - 60_000]].concat());
+        assert_eq!(times, [[now; 16].as_slice(), &[now - 60_000]].concat());
     }
 }

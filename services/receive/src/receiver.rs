@@ -1,7 +1,7 @@
 //! Applies the limits to a request and writes it to the journal.
 
 use crate::admission::Admission;
-use crate::deliveries::Deliveries;
+use crate::deliveries::{Deliveries, Sampled};
 use crate::intake::{Intake, Outcome, Rules};
 use crate::memory::Memory;
 use crate::metrics::Metrics;
@@ -15,6 +15,7 @@ use farview_model::Slots;
 use farview_siblings::{Kind, StepAside};
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
+use scopeguard::ScopeGuard;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
@@ -160,6 +161,9 @@ impl Receiver {
         if let Some(created) = self.journal.created() {
             self.deliveries.first_start.get_or_init(|| created);
         }
+        let has_trouble = self.journal.has_trouble() || self.deliveries.late.has_failed();
+        let is_blocked = has_trouble && self.step_aside.aside_without(Kind::Bucket).is_none();
+        self.deliveries.note_bucket(is_blocked, self.journal.now());
         self.deliveries.round(self.journal.head(), slots, self.journal.now());
     }
 
@@ -203,18 +207,19 @@ impl Receiver {
         }
         let arrived = self.journal.now();
         self.deliveries.note_early_scrapes(&intake.late_scrapes, arrived);
-        let written = self.write(&sender.tenant, &mut intake).await;
-        let now = self.journal.now();
+        // A sender that stops waiting ends this call. It repeats the request, as after a refusal.
+        let mut unanswered = scopeguard::guard(&mut intake, |intake| self.note_backlog(&intake.sampled));
+        let written = self.write(&sender.tenant, &mut unanswered).await;
+        ScopeGuard::into_inner(unanswered);
         let is_repeated = written.as_ref().is_err_and(|refusal| refusal.status == StatusCode::SERVICE_UNAVAILABLE);
-        self.deliveries.note_rejection(&intake.rejected);
         if written.is_ok() {
             self.deliveries.note_accepted(&intake.sampled, arrived);
+        } else if !is_repeated {
+            intake.rejected.append(&mut intake.sampled);
         }
-        if written.is_err() && !is_repeated {
-            self.deliveries.note_rejection(&intake.sampled);
-        } else if is_repeated || now - arrived >= HELD_UP_AFTER {
-            let slots = if self.journal.is_open() { self.journal.slots() } else { Slots::ALL };
-            self.deliveries.note_backlog(intake.sampled, slots, now);
+        self.deliveries.note_rejection(&intake.rejected, &intake.sampled, self.journal.slots());
+        if is_repeated || self.journal.now() - arrived >= HELD_UP_AFTER {
+            self.note_backlog(&intake.sampled);
         }
         let outcome = intake.outcome;
         let metrics = &self.metrics;
@@ -231,6 +236,11 @@ impl Receiver {
             metrics.rejected.get_or_create(&[("code", status.as_str().to_owned())]).inc_by(*count);
         }
         Ok(outcome)
+    }
+
+    fn note_backlog(&self, series: &[Sampled]) {
+        let slots = if self.journal.is_open() { self.journal.slots() } else { Slots::ALL };
+        self.deliveries.note_backlog(series, slots, self.journal.now());
     }
 
     async fn write(&self, tenant: &str, intake: &mut Intake) -> Result<(), Refusal> {

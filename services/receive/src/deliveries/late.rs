@@ -189,6 +189,8 @@ struct State {
     senders: Senders,
     /// Whether the bucket is known to have all of them.
     is_stored: bool,
+    /// Whether the last attempt to store them has failed.
+    has_failed: bool,
     /// For each sender with silences, the slots in which these were last compared, and how far.
     compared: BTreeMap<String, (Slots, BTreeMap<Silence, Compared>)>,
 }
@@ -306,7 +308,7 @@ impl LateBacklogs {
 
     /// Looks for new samples in the gaps and silences of a sender, which has these targets in `slots`.
     pub(super) fn update(&self, name: &str, targets: &[Target<'_>], slots: Slots, now: i64) {
-        let State { senders, is_stored, compared } = &mut *self.state.lock();
+        let State { senders, is_stored, compared, .. } = &mut *self.state.lock();
         let earlier = compared.remove(name).filter(|(read, _)| *read == slots).unwrap_or_default().1;
         let Some(sender) = senders.get_mut(name) else { return };
         // For each backlog, the times for which it has arrived.
@@ -441,6 +443,11 @@ impl LateBacklogs {
         self.state.lock().is_stored
     }
 
+    /// Returns whether the last [`Self::sync`] has failed. It shows that the bucket refuses writes also while no sender tries.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.state.lock().has_failed
+    }
+
     /// Reads the findings of all members from the folder of the journal, and adds those of this one. Another member may overwrite them at the
     /// same moment, so they count as stored only after the next call.
     pub(crate) async fn sync(&self, folder: &Bucket, now: i64) -> Result<(), BucketError> {
@@ -454,7 +461,9 @@ impl LateBacklogs {
             let _ = self.read.set(());
             (!state.is_stored).then(|| state.senders.clone())
         };
-        farview_journal::merge_object(folder, LATE_BACKLOGS, merge).await.map(drop)
+        let result = farview_journal::merge_object(folder, LATE_BACKLOGS, merge).await;
+        self.state.lock().has_failed = result.is_err();
+        result.map(drop)
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A [backlog](super::refusals) is followed by a few series, and only while these make progress. The other series of its sender can be slower,
 //! and a sender can pause for a long time. So the bucket keeps the times of each outage, and members compare the old samples of each request
-//! with them. The time in which no receiver has run is an outage of all senders.
+//! with them. A time in which no receiver has run, or the bucket has failed, is an outage of all senders.
 //!
 //! For example, the bucket fails from 12:00 to 12:10, and a sender repeats its refused request only at 12:20. Rules have gone on at 12:12. The
 //! request has a sample of 12:00, so it is a [late backlog](super::late). Rules wait for the rest, and evaluate these times again.
@@ -11,8 +11,8 @@
 //! the agents of a steady sender are an exception, because their scrapes show more exactly what is late.
 
 use super::targets::{Key, Targets};
-use super::times::MIN_PAUSE;
-use super::{Deliveries, MAX_FOLLOWED, Sampled, is_rule_result};
+use super::times::{MIN_PAUSE, QUEUE_SPREAD};
+use super::{Deliveries, MAX_FOLLOWED, Sampled};
 use farview_head::{Head, record};
 use farview_model::{Labels, METRIC_NAME, Slots, TimeRange};
 use farview_storeapi::{RefusedSamples, SenderInfo};
@@ -70,6 +70,15 @@ impl PastOutage {
     }
 }
 
+/// A time in which no member can accept samples.
+pub(super) struct BucketFailure {
+    /// The time at which it was noticed, in ms. It may have begun some seconds earlier.
+    since: i64,
+    /// Whether the senders were given a backlog for it.
+    is_expecting: bool,
+    is_over: bool,
+}
+
 /// The origin of some series.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Source {
@@ -104,7 +113,7 @@ impl Deliveries {
     fn note_old(&self, external: &Labels, own: &Labels, times: TimeRange, arrived: i64) {
         let metric = own.get(METRIC_NAME).unwrap_or_default();
         // A ruler that has waited writes its results late.
-        if self.sender_labels.is_none() || is_rule_result(metric) || self.late.is_recorded(metric) {
+        if self.sender_labels.is_none() || self.is_result(metric) {
             return;
         }
         let source = Source {
@@ -166,23 +175,45 @@ impl Deliveries {
         late
     }
 
-    /// Continues the backlogs that were outstanding when this member started. `is_steady` tells for which senders rules wait anyway.
-    pub(super) fn take_over_outages(&self, head: &Head, slots: Slots, is_steady: impl Fn(&Labels) -> bool, now: i64) {
+    /// Continues the backlogs that were outstanding when this member started.
+    pub(super) fn take_over_outages(&self, head: &Head, slots: Slots, now: i64) {
         for (sender, outage) in self.late.all_outages().into_iter().filter(|(_, outage)| outage.is_awaited()) {
-            self.resume_outage(
-                &sender,
-                RefusedSamples { began: outage.began, until: outage.around.1 },
-                outage.around.0,
-            );
+            let refused = RefusedSamples { began: outage.began, until: outage.around.1 };
+            self.resume_outage(&sender, refused, outage.around.0);
         }
-        let Some(downtime) = self.downtime.get().filter(|times| times.maxt - times.mint > MIN_PAUSE) else { return };
-        let after = downtime.mint;
+        if let Some(downtime) = self.downtime.get().filter(|times| times.maxt - times.mint > MIN_PAUSE) {
+            self.expect_all_senders(downtime.mint, head, slots, now);
+        }
+    }
+
+    /// Records whether the bucket keeps all members from accepting samples at a time, in ms.
+    pub(crate) fn note_bucket(&self, is_blocked: bool, now: i64) {
+        let mut failure = self.bucket_failure.lock();
+        if is_blocked {
+            failure.get_or_insert(BucketFailure { since: now, is_expecting: false, is_over: false });
+        }
+        failure.iter_mut().for_each(|failure| failure.is_over = !is_blocked);
+    }
+
+    /// Expects a backlog of all senders during a long failure of the bucket, and at its end. Returns whether the bucket fails.
+    pub(super) fn follow_bucket(&self, head: &Head, slots: Slots, now: i64) -> bool {
+        let mut current = self.bucket_failure.lock();
+        let Some(failure) = current.as_mut() else { return false };
+        // Not each request gets far enough to be sampled.
+        if now - failure.since > MIN_PAUSE && (failure.is_over || !failure.is_expecting) && !slots.is_empty() {
+            failure.is_expecting = true;
+            self.expect_all_senders(failure.since - QUEUE_SPREAD, head, slots, now);
+        }
+        current.take_if(|failure| failure.is_over).is_none()
+    }
+
+    /// Records that no sender could deliver after a time, and waits for those that were running. Times are in ms.
+    fn expect_all_senders(&self, after: i64, head: &Head, slots: Slots, now: i64) {
         self.late.watch_outage(None, PastOutage { around: (after, now), began: after, ended: now }, now);
         let streams = head.streams();
         // A job that has ended before the outage has no backlog.
         let last_samples = TimeRange::new(after - MIN_PAUSE, now - MIN_PAUSE);
-        let stopped = self.interrupted(streams.iter().map(|stream| &**stream), last_samples, slots);
-        for sender in stopped.keys().filter(|sender| !is_steady(sender)) {
+        for sender in self.interrupted(streams.iter().map(|stream| &**stream), last_samples, slots).keys() {
             self.resume_outage(sender, RefusedSamples { began: after, until: after }, after);
         }
     }

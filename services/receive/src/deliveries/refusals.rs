@@ -15,12 +15,12 @@
 use super::past_outages::PastOutage;
 use super::targets::samples_of;
 use super::times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
-use super::{Deliveries, MAX_FOLLOWED, MAX_SENDERS, Sampled, is_rule_result};
+use super::{Deliveries, MAX_FOLLOWED, MAX_SENDERS, Sampled};
 use farview_head::record::{self, RecordWriter, SeriesId};
 use farview_head::{Head, SeriesRef, Stream};
 use farview_model::{Labels, Matcher, Slots, TimeRange, is_stale_nan};
 use farview_storeapi::{RefusedSamples, SenderInfo};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A series has caught up if its next sample is at most this much overdue, in ms.
 const CAUGHT_UP_WITHIN: i64 = 10_000;
@@ -45,6 +45,8 @@ struct Followed {
     /// The shortest delay with which it has been complete.
     shortest_delay: i64,
     has_ended: bool,
+    /// Whether it is the result of a rule. The later results wait for the end of this backlog.
+    is_result: bool,
 }
 
 impl Followed {
@@ -60,6 +62,7 @@ impl Followed {
             interval: None,
             shortest_delay: i64::MAX,
             has_ended: false,
+            is_result: false,
         }
     }
 
@@ -136,6 +139,8 @@ impl Followed {
         let delay = now - self.complete - self.interval.unwrap_or(0);
         if self.has_ended && self.last == Some(self.complete) {
             None
+        } else if self.is_result {
+            (self.last < Some(self.refused.maxt)).then_some(DROPPED_AFTER)
         } else if self.after_gap.is_some() || self.complete < outage_until.max(self.refused.maxt) {
             Some(DROPPED_AFTER)
         } else {
@@ -234,14 +239,28 @@ impl Backlog {
 }
 
 impl Deliveries {
+    /// Returns the sender of a series of a request, and the means to follow it, if it is in `slots`.
+    fn to_follow(&self, series: &Sampled, slots: Slots) -> Option<(Labels, Followed)> {
+        let Sampled { external, key, times } = series;
+        let slot = RecordWriter::new(external).slot(key);
+        if self.sender_labels.is_none()
+            || !slots.contains(slot)
+            || ![times.mint, times.maxt].into_iter().all(is_plausible)
+        {
+            return None;
+        }
+        let own = record::labels(key).unwrap_or_default();
+        let is_result = self.is_result(own.metric_name());
+        let followed = Followed { is_result, ..Followed::new(external.clone(), Some(slot), *times) };
+        Some((self.sender(external, own.iter()), followed))
+    }
+
     /// Records a request that was refused or held up at a time, in ms. This member holds the series of `slots`.
-    pub(crate) fn note_backlog(&self, series: Vec<Sampled>, slots: Slots, now: i64) {
-        let mut backlogs = self.backlogs.lock();
-        for Sampled { external, key, times } in series.into_iter().filter(|_| self.sender_labels.is_some()) {
-            let sender = self.sender(&external, record::labels(&key).unwrap_or_default().iter());
-            let has_room = backlogs.len() < MAX_SENDERS || backlogs.contains_key(&sender);
-            let slot = RecordWriter::new(&external).slot(&key);
-            if !has_room || !slots.contains(slot) || !is_plausible(times.mint) || !is_plausible(times.maxt) {
+    pub(crate) fn note_backlog(&self, series: &[Sampled], slots: Slots, now: i64) {
+        for one @ Sampled { key, times, .. } in series {
+            let Some((sender, followed)) = self.to_follow(one, slots) else { continue };
+            let mut backlogs = self.backlogs.lock();
+            if backlogs.len() >= MAX_SENDERS && !backlogs.contains_key(&sender) {
                 continue;
             }
             let refused = RefusedSamples { began: now, until: times.maxt };
@@ -251,15 +270,27 @@ impl Deliveries {
             backlog.usual_delay = backlog.usual_delay.min(now - times.maxt).max(0);
             backlog.last_refusal = Some(now);
             backlog.active = now;
-            backlog.follow(record::id(&key), Followed::new(external, Some(slot), times));
+            backlog.follow(record::id(key), followed);
         }
     }
 
-    /// Records series that were refused for good. Their sender does not repeat them, so they show no backlog.
-    pub(crate) fn note_rejection(&self, series: &[Sampled]) {
-        for Sampled { external, key, .. } in series {
-            let sender = self.sender(external, record::labels(key).unwrap_or_default().iter());
-            self.backlogs.lock().entry(sender).and_modify(|backlog| drop(backlog.series.remove(&record::id(key))));
+    /// Records series that were refused for good. Their sender does not repeat them, so the `others` of their request replace them. This
+    /// member holds the series of `slots`.
+    pub(crate) fn note_rejection(&self, rejected: &[Sampled], others: &[Sampled], slots: Slots) {
+        if rejected.is_empty() || self.backlogs.lock().is_empty() {
+            return;
+        }
+        let describe = |one: &Sampled| Some((record::id(&one.key), self.to_follow(one, slots)?));
+        let [rejected, others] = [rejected, others].map(|all| Vec::from_iter(all.iter().filter_map(describe)));
+        let mut backlogs = self.backlogs.lock();
+        let mut affected = BTreeSet::new();
+        for (id, (sender, _)) in rejected {
+            if backlogs.get_mut(&sender).is_some_and(|backlog| backlog.series.remove(&id).is_some()) {
+                affected.insert(sender);
+            }
+        }
+        for (id, (sender, followed)) in others.into_iter().filter(|(_, (sender, _))| affected.contains(sender)) {
+            backlogs.entry(sender).and_modify(|backlog| backlog.follow(id, followed));
         }
     }
 
@@ -286,8 +317,9 @@ impl Deliveries {
         is_new
     }
 
-    /// Reads the progress of the backlogs from the series in `slots`, and removes those that are over.
-    pub(super) fn update_backlogs(&self, head: &Head, slots: Slots, now: i64) {
+    /// Reads the progress of the backlogs from the series in `slots`, and removes those that are over. `is_blocked` tells that the
+    /// bucket fails.
+    pub(super) fn update_backlogs(&self, head: &Head, slots: Slots, is_blocked: bool, now: i64) {
         let mut backlogs = self.backlogs.lock();
         for (sender, backlog) in backlogs.iter_mut().filter(|(_, backlog)| backlog.is_resumed) {
             let first = backlog.arrived_until + 1;
@@ -299,6 +331,11 @@ impl Deliveries {
             }
         }
         backlogs.retain(|labels, backlog| {
+            // A sender may wait for minutes between two attempts.
+            if is_blocked {
+                backlog.last_refusal = backlog.last_refusal.map(|_| now);
+                backlog.active = now;
+            }
             let is_outstanding = backlog.update(head, slots, now);
             // With an entry from its beginning, the next process knows it even if this one loses its disk.
             if !std::mem::replace(&mut backlog.is_recorded, true) || !is_outstanding {
@@ -324,7 +361,7 @@ impl Deliveries {
             let own = self.sender_labels.iter().flatten().filter(|name| external.get(name).is_none());
             let matchers = Vec::from_iter(own.map(|name| Matcher::equal(name, sender.get(name).unwrap_or_default())));
             let selection = stream.select(&matchers, TimeRange::new(since, i64::MAX), slots);
-            let is_running = |series: &SeriesRef<'_>| !series.has_ended() && !is_rule_result(series.metric_name());
+            let is_running = |series: &SeriesRef<'_>| !series.has_ended() && !self.is_result(series.metric_name());
             let running = selection.iter().filter(is_running).take(MAX_FOLLOWED);
             found.extend(running.map(|series| (series.id(), external.clone())));
         }

@@ -139,8 +139,8 @@ fn a_refusal_covers_only_the_scrapes_that_were_not_late_yet() {
         announced(&deliveries, &head, 2 * MINUTE);
         for minute in refused..=7 {
             let times = TimeRange::new(3 * MINUTE, 3 * MINUTE);
-            let request = vec![Sampled { external: up.external.clone(), key: up.key.clone(), times }];
-            deliveries.note_backlog(request, Slots::ALL, minute * MINUTE);
+            let request = [Sampled { external: up.external.clone(), key: up.key.clone(), times }];
+            deliveries.note_backlog(&request, Slots::ALL, minute * MINUTE);
             announced(&deliveries, &head, minute * MINUTE);
         }
         add(&head, "up", minutes(3..=8), 1.0);

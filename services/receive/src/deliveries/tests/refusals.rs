@@ -8,7 +8,7 @@ fn a_backlog_lasts_until_the_sender_has_caught_up_or_has_given_up() {
     let deliveries = deliveries();
     let refuse = |time, now| {
         let series = Sampled { times: TimeRange::new(time, time), ..add(&head, "errors", [0], 1.0) };
-        deliveries.note_backlog(vec![series], Slots::ALL, now);
+        deliveries.note_backlog(&[series], Slots::ALL, now);
     };
     let backlog = |now| announced(&deliveries, &head, now).and_then(|info| info.backlog_after);
     refuse(MINUTE, 10 * MINUTE);
@@ -27,7 +27,7 @@ fn the_next_process_on_a_disk_follows_a_backlog_from_the_time_at_which_it_has_th
     let head = Head::new(0);
     let old = deliveries();
     let refused = Sampled { times: TimeRange::new(MINUTE, MINUTE), ..add(&head, "errors", [0], 1.0) };
-    old.note_backlog(vec![refused], Slots::ALL, MINUTE + 2_000);
+    old.note_backlog(&[refused], Slots::ALL, MINUTE + 2_000);
     BacklogFile::read(dir.path(), &old).update(&old);
     let new = deliveries();
     let mut file = BacklogFile::read(dir.path(), &new);
@@ -57,7 +57,7 @@ impl Refused {
         let this = Self { head: Head::new(0), deliveries: deliveries() };
         for (metric, second) in metrics.iter().flat_map(|metric| refusals.map(|second| (metric, second))) {
             let series = Sampled { times: TimeRange::new(100_000, 100_000), ..this.send(metric, 0..=90) };
-            this.deliveries.note_backlog(vec![series], Slots::ALL, second * 1_000);
+            this.deliveries.note_backlog(&[series], Slots::ALL, second * 1_000);
         }
         this
     }
@@ -66,10 +66,14 @@ impl Refused {
         add(&self.head, metric, seconds.step_by(10).map(|second| second * 1_000), 1.0)
     }
 
+    /// Like [`Self::send`], and returns the times too.
+    fn request(&self, metric: &str, seconds: std::ops::RangeInclusive<i64>) -> Sampled {
+        Sampled { times: TimeRange::new(seconds.start() * 1_000, seconds.end() * 1_000), ..self.send(metric, seconds) }
+    }
+
     /// Like [`Self::send`], as a request that arrives at a second.
     fn deliver(&self, metric: &str, seconds: std::ops::RangeInclusive<i64>, arrived: i64) {
-        let times = TimeRange::new(seconds.start() * 1_000, seconds.end() * 1_000);
-        self.deliveries.note_accepted(&[Sampled { times, ..self.send(metric, seconds) }], arrived * 1_000);
+        self.deliveries.note_accepted(&[self.request(metric, seconds)], arrived * 1_000);
     }
 
     fn arrived(&self, second: i64) -> Option<i64> {
@@ -133,8 +137,42 @@ fn series_that_have_ended_or_were_rejected_are_not_awaited() {
     let sender = Refused::new(&["ended", "rejected"], [101, 200]);
     add(&sender.head, "ended", [100_000], f64::from_bits(STALE_NAN_BITS));
     assert_eq!(sender.arrived(201), Some(100));
-    sender.deliveries.note_rejection(&[sender.send("rejected", 0..=0)]);
+    sender.deliveries.note_rejection(&[sender.request("rejected", 0..=0)], &[], Slots::ALL);
     assert_eq!(sender.arrived(202), None);
+}
+
+#[test]
+fn the_accepted_series_of_a_request_replace_its_rejected_ones() {
+    let sender = Refused::new(&["rejected"], [101, 200]);
+    let accepted = [sender.request("accepted", 100..=120)];
+    sender.deliveries.note_rejection(&[sender.request("rejected", 0..=0)], &accepted, Slots::ALL);
+    assert_eq!(sender.arrived(201), Some(120));
+    sender.send("accepted", 120..=200);
+    assert_eq!(sender.arrived(202), None);
+}
+
+#[test]
+fn the_results_of_rules_are_awaited_only_up_to_their_refused_samples() {
+    let sender = Refused::new(&["job:errors:sum"], [101, 200]);
+    assert_eq!(sender.arrived(201), Some(100));
+    sender.send("job:errors:sum", 100..=100);
+    assert_eq!(sender.arrived(202), None);
+}
+
+#[test]
+fn the_wait_for_a_sender_begins_when_the_bucket_returns_even_without_a_refusal() {
+    for (refused, first) in [(&["errors"][..], 110), (&[], 170)] {
+        let sender = Refused::new(refused, [101; 2]);
+        sender.send("errors", 0..=90);
+        let has_backlog = |second: &i64| {
+            sender.deliveries.note_bucket(*second <= 600, second * 1_000);
+            sender.arrived(*second).is_some()
+        };
+        let awaited = Vec::from_iter((100..900).step_by(10).filter(has_backlog).filter(|second| *second > 100));
+        assert_eq!(awaited, Vec::from_iter((first..720).step_by(10)));
+        sender.deliver("other", 590..=590, 900);
+        assert!(sender.arrived(900).is_some() && late_minutes(&sender.deliveries) == [[1, 15]]);
+    }
 }
 
 #[tokio::test]
@@ -231,7 +269,7 @@ fn beside_a_steady_agent_only_the_old_samples_of_other_sources_are_late() {
             add_labels(&head, "", &Labels::from_pairs([(METRIC_NAME, metric), ("job", job)]), times, 1.0)
         };
         let refused = Sampled { times, ..send("up", "node", minutes(0..=20).collect()) };
-        deliveries.note_backlog(vec![refused], Slots::ALL, 21 * MINUTE);
+        deliveries.note_backlog(&[refused], Slots::ALL, 21 * MINUTE);
         for time in minutes(21..=30) {
             send("up", "node", vec![time]);
             announced(&deliveries, &head, time);
@@ -280,7 +318,7 @@ fn a_series_that_is_always_late_has_no_backlog_for_ever() {
     let deliveries = deliveries();
     let refused =
         Sampled { times: TimeRange::new(10 * MINUTE, 10 * MINUTE), ..add(&head, "cloud", [0, 5 * MINUTE], 1.0) };
-    deliveries.note_backlog(vec![refused], Slots::ALL, 20 * MINUTE);
+    deliveries.note_backlog(&[refused], Slots::ALL, 20 * MINUTE);
     let has_backlog = |minute: &i64| {
         // The refused request is repeated only after five minutes.
         if *minute >= 25 && minute % 5 == 0 {
@@ -299,7 +337,7 @@ fn a_steady_sender_that_is_cut_off_after_a_refusal_has_no_late_backlog() {
     let head = Head::new(0);
     let deliveries = deliveries();
     let refused = Sampled { times: TimeRange::new(21 * MINUTE, 21 * MINUTE), ..add(&head, "up", minutes(0..=20), 1.0) };
-    deliveries.note_backlog(vec![refused], Slots::ALL, 21 * MINUTE);
+    deliveries.note_backlog(&[refused], Slots::ALL, 21 * MINUTE);
     minutes(21..=30).for_each(|time| drop(announced(&deliveries, &head, time)));
     let times = TimeRange::new(21 * MINUTE, 31 * MINUTE);
     deliveries.note_accepted(&[Sampled { times, ..add(&head, "up", minutes(21..=31), 1.0) }], 31 * MINUTE);
@@ -311,7 +349,7 @@ fn a_steady_sender_that_is_cut_off_after_a_refusal_has_no_late_backlog() {
 fn a_gap_just_before_the_first_refused_sample_is_part_of_the_backlog() {
     let sender = Refused::new(&[], [0; 2]);
     let series = Sampled { times: TimeRange::new(900_000, 900_000), ..sender.send("errors", 0..=90) };
-    sender.deliveries.note_backlog(vec![series], Slots::ALL, 901_000);
+    sender.deliveries.note_backlog(&[series], Slots::ALL, 901_000);
     sender.send("errors", 880..=910);
     assert_eq!(sender.arrived(910), Some(90));
     sender.send("errors", 100..=910);
