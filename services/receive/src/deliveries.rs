@@ -223,6 +223,11 @@ impl Deliveries {
         if self.sender_labels.is_none() {
             return;
         }
+        let takes_over = self.has_to_take_over(slots);
+        if takes_over {
+            self.take_over_outages(head, slots, now);
+        }
+        let is_blocked = self.follow_bucket(head, slots, now);
         let streams = head.streams();
         let found = Vec::from_iter(streams.iter().map(|stream| ScrapeSeries::select(stream, slots)));
         let mut targets = self.targets(&found, now);
@@ -263,11 +268,6 @@ impl Deliveries {
         let silent = BTreeSet::from_iter(silent.map(|info| &info.name));
         self.silent_labels.lock().retain(|name, _| silent.contains(name));
         self.note_waits(&senders, now);
-        let takes_over = self.has_to_take_over(slots);
-        if takes_over {
-            self.take_over_outages(head, slots, now);
-        }
-        let is_blocked = self.follow_bucket(head, slots, now);
         if !slots.is_empty() {
             late.extend(self.check_old_samples(&senders, &targets, now));
         }

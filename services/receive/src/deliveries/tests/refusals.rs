@@ -258,6 +258,19 @@ async fn senders_have_a_backlog_after_a_time_without_receivers() {
     assert_eq!(late_minutes(&sender.deliveries), [[5, 7]]);
 }
 
+#[tokio::test]
+async fn after_a_time_without_receivers_a_steady_sender_does_not_get_the_series_of_the_others() {
+    let head = Head::new(0);
+    let deliveries = restart(deliveries(), 0).await;
+    deliveries.downtime.get_or_init(|| TimeRange::new(20 * MINUTE, 25 * MINUTE));
+    add(&head, "up", minutes(0..=20), 1.0);
+    add_series(&head, ["", "east", "errors", "sdk"], minutes(0..=20), 1.0);
+    deliveries.round(&head, Slots::ALL, 25 * MINUTE);
+    let senders = deliveries.announced(Slots::ALL).unwrap();
+    assert_eq!(senders.len(), 2);
+    assert!(senders.iter().all(|info| info.backlog_after.is_some() && info.other_labels.is_empty()), "{senders:?}");
+}
+
 #[test]
 fn beside_a_steady_agent_only_the_old_samples_of_other_sources_are_late() {
     let cases = [("up", "node", false), ("job:errors:sum", "sdk", false), ("errors", "sdk", true)];
