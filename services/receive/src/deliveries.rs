@@ -52,7 +52,7 @@ use newcomers::Newcomers;
 use origins::Origins;
 use outage::{Interrupted, LastSamples, Outage};
 use parking_lot::Mutex;
-use past_outages::{BucketFailure, OldSamples};
+use past_outages::OldSamples;
 use refusals::Backlog;
 use silences::Silence;
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,7 +121,8 @@ pub(crate) struct Deliveries {
     pub(crate) downtime: Arc<OnceLock<TimeRange>>,
     /// Whether a round has announced the backlogs that were outstanding at the start.
     has_taken_over: AtomicBool,
-    bucket_failure: Mutex<Option<BucketFailure>>,
+    /// The time since which the bucket keeps all members from accepting samples, in ms.
+    blocked_since: Mutex<Option<i64>>,
     old_samples: Mutex<OldSamples>,
     newcomers: Mutex<Newcomers>,
     stragglers: Mutex<Stragglers>,
@@ -227,7 +228,6 @@ impl Deliveries {
         if takes_over {
             self.take_over_outages(head, slots, now);
         }
-        let is_blocked = self.follow_bucket(head, slots, now);
         let streams = head.streams();
         let found = Vec::from_iter(streams.iter().map(|stream| ScrapeSeries::select(stream, slots)));
         let mut targets = self.targets(&found, now);
@@ -271,7 +271,7 @@ impl Deliveries {
         if !slots.is_empty() {
             late.extend(self.check_old_samples(&senders, &targets, now));
         }
-        self.update_backlogs(head, slots, is_blocked, now);
+        self.update_backlogs(head, slots, now);
         for (labels, backlog) in self.backlogs.lock().iter() {
             let info = senders
                 .entry((labels.clone(), String::new()))

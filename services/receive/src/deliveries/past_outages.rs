@@ -70,15 +70,6 @@ impl PastOutage {
     }
 }
 
-/// A time in which no member can accept samples.
-pub(super) struct BucketFailure {
-    /// The time at which it was noticed, in ms. It may have begun some seconds earlier.
-    since: i64,
-    /// Whether the senders were given a backlog for it.
-    is_expecting: bool,
-    is_over: bool,
-}
-
 /// The origin of some series.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Source {
@@ -181,40 +172,32 @@ impl Deliveries {
             let refused = RefusedSamples { began: outage.began, until: outage.around.1 };
             self.resume_outage(&sender, refused, outage.around.0);
         }
-        if let Some(downtime) = self.downtime.get().filter(|times| times.maxt - times.mint > MIN_PAUSE) {
-            self.expect_all_senders(downtime.mint, head, slots, now);
-        }
-    }
-
-    /// Records whether the bucket keeps all members from accepting samples at a time, in ms.
-    pub(crate) fn note_bucket(&self, is_blocked: bool, now: i64) {
-        let mut failure = self.bucket_failure.lock();
-        if is_blocked {
-            failure.get_or_insert(BucketFailure { since: now, is_expecting: false, is_over: false });
-        }
-        failure.iter_mut().for_each(|failure| failure.is_over = !is_blocked);
-    }
-
-    /// Expects a backlog of all senders during a long failure of the bucket, and at its end. Returns whether the bucket fails.
-    pub(super) fn follow_bucket(&self, head: &Head, slots: Slots, now: i64) -> bool {
-        let mut current = self.bucket_failure.lock();
-        let Some(failure) = current.as_mut() else { return false };
-        // Not each request gets far enough to be sampled.
-        if now - failure.since > MIN_PAUSE && (failure.is_over || !failure.is_expecting) && !slots.is_empty() {
-            failure.is_expecting = true;
-            self.expect_all_senders(failure.since - QUEUE_SPREAD, head, slots, now);
-        }
-        current.take_if(|failure| failure.is_over).is_none()
-    }
-
-    /// Records that no sender could deliver after a time, and waits for those that were running. Times are in ms.
-    fn expect_all_senders(&self, after: i64, head: &Head, slots: Slots, now: i64) {
-        self.late.watch_outage(None, PastOutage { around: (after, now), began: after, ended: now }, now);
+        let Some(downtime) = self.downtime.get().filter(|times| times.maxt - times.mint > MIN_PAUSE) else { return };
+        let after = downtime.mint;
+        self.watch_all_senders(after, now);
         let streams = head.streams();
         // A job that has ended before the outage has no backlog.
         let last_samples = TimeRange::new(after - MIN_PAUSE, now - MIN_PAUSE);
         for sender in self.interrupted(streams.iter().map(|stream| &**stream), last_samples, slots).keys() {
             self.resume_outage(sender, RefusedSamples { began: after, until: after }, after);
+        }
+    }
+
+    /// Records whether the bucket keeps all members from accepting samples at a time, in ms.
+    pub(crate) fn note_bucket(&self, is_blocked: bool, now: i64) {
+        let mut blocked_since = self.blocked_since.lock();
+        if is_blocked {
+            blocked_since.get_or_insert(now);
+        } else if let Some(since) = blocked_since.take().filter(|since| now - since > MIN_PAUSE) {
+            // A request that is refused for lack of memory shows no sender. The failure has begun before it was noticed.
+            self.watch_all_senders(since - QUEUE_SPREAD, now);
+        }
+    }
+
+    /// Records that no sender could deliver after a time, in ms.
+    fn watch_all_senders(&self, after: i64, now: i64) {
+        if self.sender_labels.is_some() {
+            self.late.watch_outage(None, PastOutage { around: (after, now), began: after, ended: now }, now);
         }
     }
 

@@ -317,9 +317,9 @@ impl Deliveries {
         is_new
     }
 
-    /// Reads the progress of the backlogs from the series in `slots`, and removes those that are over. `is_blocked` tells that the
-    /// bucket fails.
-    pub(super) fn update_backlogs(&self, head: &Head, slots: Slots, is_blocked: bool, now: i64) {
+    /// Reads the progress of the backlogs from the series in `slots`, and removes those that are over.
+    pub(super) fn update_backlogs(&self, head: &Head, slots: Slots, now: i64) {
+        let is_blocked = self.blocked_since.lock().is_some();
         let mut backlogs = self.backlogs.lock();
         for (sender, backlog) in backlogs.iter_mut().filter(|(_, backlog)| backlog.is_resumed) {
             let first = backlog.arrived_until + 1;

@@ -160,8 +160,8 @@ fn the_results_of_rules_are_awaited_only_up_to_their_refused_samples() {
 }
 
 #[test]
-fn the_wait_for_a_sender_begins_when_the_bucket_returns_even_without_a_refusal() {
-    for (refused, first) in [(&["errors"][..], 110), (&[], 170)] {
+fn the_wait_for_a_refused_sender_begins_when_the_bucket_returns_and_all_senders_are_watched() {
+    for (refused, expected) in [(&["errors"][..], 110..720), (&[], 0..0)] {
         let sender = Refused::new(refused, [101; 2]);
         sender.send("errors", 0..=90);
         let has_backlog = |second: &i64| {
@@ -169,7 +169,7 @@ fn the_wait_for_a_sender_begins_when_the_bucket_returns_even_without_a_refusal()
             sender.arrived(*second).is_some()
         };
         let awaited = Vec::from_iter((100..900).step_by(10).filter(has_backlog).filter(|second| *second > 100));
-        assert_eq!(awaited, Vec::from_iter((first..720).step_by(10)));
+        assert_eq!(awaited, Vec::from_iter(expected.step_by(10)));
         sender.deliver("other", 590..=590, 900);
         assert!(sender.arrived(900).is_some() && late_minutes(&sender.deliveries) == [[1, 15]]);
     }
