@@ -36,6 +36,8 @@ const MAX_SENDERS: usize = 1_000;
 const MAX_ENTRIES: usize = 10_000;
 /// Maximum number of the findings of one kind about a sender.
 const MAX_TIMES: usize = 64;
+/// Maximum number of the stragglers of a sender that have probably ended. They are common, and must not make the object large.
+const MAX_EXPLAINED: usize = 16;
 /// Maximum number of metric names in the entry [`RESULTS`].
 const MAX_RESULTS: usize = 5_000;
 /// The name of the entry for the results of rules.
@@ -77,6 +79,9 @@ pub(super) struct StoredStraggler {
     pub(super) stream: u64,
     /// Whether it has gone on.
     pub(super) is_over: bool,
+    /// Whether it has probably ended, for example with a change of its target.
+    #[serde(default)]
+    pub(super) is_explained: bool,
     pub(super) job: String,
     pub(super) instance: String,
     pub(super) after: i64,
@@ -126,7 +131,9 @@ impl Sender {
         self.stragglers.retain(|straggler| now.saturating_sub(straggler.last) < WATCHED_FOR);
         self.stragglers.sort_by(|a, b| b.cmp(a));
         self.stragglers.dedup_by(|a, b| a.is_same(b));
-        self.stragglers.truncate(MAX_TIMES);
+        self.stragglers.sort_by_key(|straggler| straggler.is_explained);
+        let expected = self.stragglers.partition_point(|straggler| !straggler.is_explained);
+        self.stragglers.truncate(MAX_TIMES.min(expected + MAX_EXPLAINED));
         self.outages.retain(|outage| now.saturating_sub(outage.around.1) < WATCHED_FOR);
         PastOutage::join(&mut self.outages);
         self.late.sort_unstable();

@@ -16,7 +16,7 @@
 //! has as many series as before, and no new one.
 //!
 //! The invariant: if the scrape of a straggler arrives more than a minute late, then rules have waited for it, a replica has delivered it
-//! before, or it is reported. For one that seems explained, that holds for an hour in which this member runs.
+//! before, or it is reported.
 
 use super::is_rule_result;
 use super::late::StoredStraggler;
@@ -175,15 +175,19 @@ impl Sender {
         }
     }
 
-    /// Returns the expected stragglers of the targets for which no replica answers.
-    fn unanswered<'t, 'a>(&self, targets: &'t [Target<'a>]) -> Vec<(&'t Target<'a>, Stop, Straggler)> {
+    /// Returns the stragglers of the targets for which no replica answers: either the expected ones, or the others.
+    fn unanswered<'t, 'a>(
+        &self,
+        targets: &'t [Target<'a>],
+        are_expected: bool,
+    ) -> Vec<(&'t Target<'a>, Stop, Straggler)> {
         let mut found = Vec::new();
         for target in targets {
             let all = self.stragglers.get(&target.key()).into_iter().flatten();
-            let mut expected = all.filter(|(_, straggler)| straggler.is_expected).peekable();
-            let Some(((last, _), first)) = expected.peek() else { continue };
+            let mut wanted = all.filter(|(_, straggler)| straggler.is_expected == are_expected).peekable();
+            let Some(((last, _), first)) = wanted.peek() else { continue };
             if !self.has_replica(target, targets, TimeRange::new(last + 1, first.missing)) {
-                found.extend(expected.map(|(stop, straggler)| (target, *stop, *straggler)));
+                found.extend(wanted.map(|(stop, straggler)| (target, *stop, *straggler)));
             }
         }
         found
@@ -339,7 +343,8 @@ impl Stragglers {
         };
         let has_gone_on = |target: &&Target<'_>| target.stream.last_sample(&stored.series) > Some(stored.last);
         let Some(target) = targets.iter().find(is_own).filter(has_gone_on) else { return false };
-        let straggler = Straggler { is_passed: true, ..Straggler::new(stored.after, stored.missing, true) };
+        let straggler =
+            Straggler { is_passed: true, ..Straggler::new(stored.after, stored.missing, !stored.is_explained) };
         let all = self.senders.entry(key.clone()).or_default().stragglers.entry(target.key()).or_default();
         all.entry((stored.last, stored.series)).or_insert(straggler);
         true
@@ -354,14 +359,23 @@ impl Stragglers {
         now: i64,
     ) -> Vec<StoredStraggler> {
         let Some(sender) = self.senders.get_mut(key) else { return Vec::new() };
-        let mut found = sender.unanswered(targets);
+        let mut found = sender.unanswered(targets, true);
         if info.backlog_after.is_none() {
             let times = || found.iter().map(|(.., straggler)| straggler.after);
             info.unanswered_since = times().chain(info.unanswered_since).min();
             info.last_silence = times().chain(info.last_silence).max();
         }
-        found.retain(|(.., straggler)| straggler.is_passed && !straggler.is_stored);
-        if found.is_empty() || sender.stored.is_some_and(|time| (0..MIN_PAUSE).contains(&(now - time))) {
+        if sender.stored.is_some_and(|time| (0..MIN_PAUSE).contains(&(now - time))) {
+            return Vec::new();
+        }
+        let is_new = |straggler: &Straggler| straggler.is_passed && !straggler.is_stored;
+        found.retain(|(.., straggler)| is_new(straggler));
+        // The explanation of the others may be wrong.
+        if found.is_empty() && sender.stragglers.values().flat_map(BTreeMap::values).any(is_new) {
+            found = sender.unanswered(targets, false);
+            found.retain(|(.., straggler)| is_new(straggler));
+        }
+        if found.is_empty() {
             return Vec::new();
         }
         sender.stored = Some(now);
@@ -374,6 +388,7 @@ impl Stragglers {
             series: *series,
             stream: target.stream.external().hash64(),
             is_over: false,
+            is_explained: !straggler.is_expected,
             job: target.job().to_owned(),
             instance: target.instance().to_owned(),
             after: straggler.after,

@@ -201,6 +201,22 @@ fn a_queue_that_is_stuck_after_failed_scrapes_is_reported() {
     }
 }
 
+#[tokio::test]
+async fn a_queue_that_is_stuck_after_a_failed_scrape_is_reported_hours_later_by_the_next_member() {
+    let head = Head::new(0);
+    let (agent, old) = started(&head, 0);
+    agent.fail(0, STUCK + INTERVAL);
+    assert!(run(&old, &[(&agent, 2)], 30..=180).iter().all(Option::is_none));
+    let end = STUCK + 120 * MINUTE;
+    let new = restart(old, end).await;
+    agent.scrape(2, STUCK + 195_000..=end);
+    announced(&new, &head, end);
+    assert!(late_minutes(&new).is_empty());
+    agent.send("requests", 0..2, STUCK + 2 * INTERVAL..=end);
+    announced(&new, &head, end + 1_000);
+    assert_eq!(late_minutes(&new), [[20, 140]]);
+}
+
 #[test]
 fn a_sender_is_steady_although_the_newest_scrape_is_in_a_young_series() {
     let head = Head::new(0);
