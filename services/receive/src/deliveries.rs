@@ -2,7 +2,7 @@
 //!
 //! A sender is a tenant and the values of some labels, such as `cluster`. Two things show that its samples are outstanding. A steady sender
 //! has sent `up` for 15 minutes, and is expected to go on. And a sender whose request was [refused](refusals) has a backlog, until the series of that
-//! request have reached the present. [`past_outages`] notices the samples that arrive after that.
+//! request have reached the present. So do all senders after a [`downtime`]. [`past_outages`] notices the samples that arrive later.
 //!
 //! Both are read from the series in memory, so it does not matter which member gets the requests. Each member announces what its own slots
 //! show, and the query services put that together. [`outage`] follows the other series of a sender that is late.
@@ -18,6 +18,7 @@
 mod backlog_file;
 mod clocks;
 mod counterparts;
+mod downtime;
 mod gaps;
 mod inherited;
 mod late;
@@ -42,6 +43,7 @@ mod waits;
 use crate::config::TenantFlags;
 pub(crate) use backlog_file::BacklogFile;
 use clocks::FastClocks;
+use downtime::BucketState;
 use farview_head::record;
 use farview_head::{Head, SeriesRef, Stream};
 use farview_journal::{Journal, JournalError};
@@ -121,8 +123,7 @@ pub(crate) struct Deliveries {
     pub(crate) downtime: Arc<OnceLock<TimeRange>>,
     /// Whether a round has announced the backlogs that were outstanding at the start.
     has_taken_over: AtomicBool,
-    /// The time since which the bucket keeps all members from accepting samples, in ms.
-    blocked_since: Mutex<Option<i64>>,
+    bucket: Mutex<BucketState>,
     old_samples: Mutex<OldSamples>,
     newcomers: Mutex<Newcomers>,
     stragglers: Mutex<Stragglers>,
@@ -226,7 +227,8 @@ impl Deliveries {
         }
         let takes_over = self.has_to_take_over(slots);
         if takes_over {
-            self.take_over_outages(head, slots, now);
+            self.take_over_outages();
+            self.follow_downtime(head, slots, now);
         }
         let streams = head.streams();
         let found = Vec::from_iter(streams.iter().map(|stream| ScrapeSeries::select(stream, slots)));
@@ -271,7 +273,11 @@ impl Deliveries {
         if !slots.is_empty() {
             late.extend(self.check_old_samples(&senders, &targets, now));
         }
-        self.update_backlogs(head, slots, now);
+        let is_steady = |labels: &Labels| {
+            let shards = senders.range((labels.clone(), String::new())..);
+            shards.take_while(|(key, _)| key.0 == *labels).any(|(_, info)| info.is_steady)
+        };
+        self.update_backlogs(head, slots, is_steady, now);
         for (labels, backlog) in self.backlogs.lock().iter() {
             let info = senders
                 .entry((labels.clone(), String::new()))

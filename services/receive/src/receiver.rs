@@ -144,11 +144,15 @@ impl Receiver {
         self.unclear_names.recent().map(|problem| problem.error)
     }
 
-    /// Tells the log and the doctor of a refusal.
+    /// Records a refusal, and tells the log and the doctor of it.
     pub(crate) fn note(&self, refusal: &Refusal) {
         self.refusals.log("refused samples", &refusal.text);
         let is_limit = matches!(refusal.status, StatusCode::PAYLOAD_TOO_LARGE | StatusCode::TOO_MANY_REQUESTS);
-        if is_limit || refusal.text.contains("--farview.write-memory") {
+        let lacks_memory = refusal.text.contains("--farview.write-memory");
+        if lacks_memory && !is_limit {
+            self.deliveries.note_unread(self.journal.now());
+        }
+        if is_limit || lacks_memory {
             self.limits.hit_in("", &refusal.text);
         } else {
             self.refusals.record(refusal.text.clone());
@@ -163,7 +167,7 @@ impl Receiver {
         }
         let has_trouble = self.journal.has_trouble() || self.deliveries.late.has_failed();
         let is_blocked = has_trouble && self.step_aside.aside_without(Kind::Bucket).is_none();
-        self.deliveries.note_bucket(is_blocked, self.journal.now());
+        self.deliveries.follow_bucket(is_blocked, self.journal.head(), slots, self.journal.now());
         self.deliveries.round(self.journal.head(), slots, self.journal.now());
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A [backlog](super::refusals) is followed by a few series, and only while these make progress. The other series of its sender can be slower,
 //! and a sender can pause for a long time. So the bucket keeps the times of each outage, and members compare the old samples of each request
-//! with them. A time in which no receiver has run, or the bucket has failed, is an outage of all senders.
+//! with them. Some outages count for [all senders](super::downtime).
 //!
 //! For example, the bucket fails from 12:00 to 12:10, and a sender repeats its refused request only at 12:20. Rules have gone on at 12:12. The
 //! request has a sample of 12:00, so it is a [late backlog](super::late). Rules wait for the rest, and evaluate these times again.
@@ -11,17 +11,18 @@
 //! the agents of a steady sender are an exception, because their scrapes show more exactly what is late.
 
 use super::targets::{Key, Targets};
-use super::times::{MIN_PAUSE, QUEUE_SPREAD};
+use super::times::MIN_PAUSE;
 use super::{Deliveries, MAX_FOLLOWED, Sampled};
 use farview_head::{Head, record};
 use farview_model::{Labels, METRIC_NAME, Slots, TimeRange};
 use farview_storeapi::{RefusedSamples, SenderInfo};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// Maximum number of the outages of a sender. Older ones are joined.
 const MAX_OUTAGES: usize = 8;
-/// Maximum number of the sources of [`OldSamples`].
+/// Maximum number of the sources of [`OldSamples`], and of its hashes.
 const MAX_SOURCES: usize = 50_000;
 /// Time for which old samples are kept, in ms. Their outage may be known only to another member so far.
 const KEPT_FOR: i64 = 2 * MIN_PAUSE;
@@ -79,9 +80,14 @@ struct Source {
     target: [String; 2],
 }
 
-/// The samples that have lately arrived over a minute late. Each source has their times, and their last arrival in ms.
+/// The samples that have lately arrived over a minute late.
 #[derive(Default)]
-pub(super) struct OldSamples(BTreeMap<Source, (TimeRange, i64)>);
+pub(super) struct OldSamples {
+    /// Each source has their times, and their last arrival in ms.
+    sources: BTreeMap<Source, (TimeRange, i64)>,
+    /// The hashes of the last ones, with their series. Some senders repeat a sample until there is a newer one.
+    seen: HashSet<u64>,
+}
 
 impl Deliveries {
     /// Records the old samples of a request that has arrived at a time, in ms, and was accepted.
@@ -112,17 +118,21 @@ impl Deliveries {
             has_replica_label: self.replica_labels.iter().any(|name| external.get(name).is_some()),
             target: ["job", "instance"].map(|name| own.get(name).unwrap_or_default().to_owned()),
         };
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((external, own, times.mint, times.maxt));
         let times = times.intersect(TimeRange::new(i64::MIN, arrived - MIN_PAUSE));
-        let all = &mut self.old_samples.lock().0;
-        if all.len() < MAX_SOURCES || all.contains_key(&source) {
-            let known = all.entry(source).or_insert((times, arrived));
+        let OldSamples { sources, seen } = &mut *self.old_samples.lock();
+        if seen.len() >= MAX_SOURCES {
+            seen.clear();
+        }
+        if (sources.len() < MAX_SOURCES || sources.contains_key(&source)) && seen.insert(hash) {
+            let known = sources.entry(source).or_insert((times, arrived));
             *known = (known.0.union(times), known.1.max(arrived));
         }
     }
 
     /// Returns whether old samples have arrived for which this member knows no outage.
     pub(crate) fn has_old_samples(&self) -> bool {
-        !self.old_samples.lock().0.is_empty()
+        !self.old_samples.lock().sources.is_empty()
     }
 
     /// Compares the old samples with the outages. Returns the late backlogs, each with the time before it in ms.
@@ -132,7 +142,7 @@ impl Deliveries {
         targets: &Targets<'_>,
         now: i64,
     ) -> Vec<(Key, i64)> {
-        let mut all = std::mem::take(&mut self.old_samples.lock().0);
+        let mut all = std::mem::take(&mut self.old_samples.lock().sources);
         let with_old_samples = BTreeSet::from_iter(all.keys().map(|source| source.sender.clone()));
         let mut steady = BTreeMap::<&Labels, SteadySender<'_>>::new();
         for (key, _) in senders.iter().filter(|(key, info)| info.is_steady && with_old_samples.contains(&key.0)) {
@@ -142,9 +152,8 @@ impl Deliveries {
         }
         let mut late = Vec::new();
         all.retain(|source, (times, arrived)| {
-            let is_explained = self.note_progress(&source.sender, *times, now)
-                || steady.get(&source.sender).is_some_and(|sender| sender.explains(source, *times));
-            if is_explained {
+            let is_explained = steady.get(&source.sender).is_some_and(|sender| sender.explains(source, *times));
+            if is_explained || self.note_progress(&source.sender, *times, now) {
                 return false;
             }
             let key = (source.sender.clone(), String::new());
@@ -159,49 +168,35 @@ impl Deliveries {
             late.push((key, after));
             false
         });
-        let kept = &mut self.old_samples.lock().0;
+        let kept = &mut self.old_samples.lock().sources;
         for (source, (times, arrived)) in all {
             kept.entry(source).and_modify(|newer| newer.0 = newer.0.union(times)).or_insert((times, arrived));
         }
         late
     }
 
-    /// Continues the backlogs that were outstanding when this member started.
-    pub(super) fn take_over_outages(&self, head: &Head, slots: Slots, now: i64) {
+    /// Continues the backlogs that the bucket has as outstanding.
+    pub(super) fn take_over_outages(&self) {
         for (sender, outage) in self.late.all_outages().into_iter().filter(|(_, outage)| outage.is_awaited()) {
             let refused = RefusedSamples { began: outage.began, until: outage.around.1 };
             self.resume_outage(&sender, refused, outage.around.0);
         }
-        let Some(downtime) = self.downtime.get().filter(|times| times.maxt - times.mint > MIN_PAUSE) else { return };
-        let after = downtime.mint;
-        self.watch_all_senders(after, now);
-        let streams = head.streams();
-        // A job that has ended before the outage has no backlog.
-        let last_samples = TimeRange::new(after - MIN_PAUSE, now - MIN_PAUSE);
-        for sender in self.interrupted(streams.iter().map(|stream| &**stream), last_samples, slots).keys() {
-            self.resume_outage(sender, RefusedSamples { began: after, until: after }, after);
+    }
+
+    /// Reports the new backlog of a sender as a late one if it has samples for which rules have stopped waiting before. `now` is in ms.
+    pub(super) fn check_repeated(&self, sender: &SenderInfo, backlog: PastOutage, now: i64) {
+        let is_passed = |outage: &PastOutage| {
+            !outage.is_awaited() && outage.ended < backlog.began && is_old(backlog.times(), outage.ended)
+        };
+        let overlapping =
+            self.late.outages(&sender.name).into_iter().filter(|one| one.times().overlaps(backlog.times()));
+        if let Some(outage) = overlapping.filter(is_passed).min() {
+            self.late.report(sender, outage.around.0, now);
         }
     }
 
-    /// Records whether the bucket keeps all members from accepting samples at a time, in ms.
-    pub(crate) fn note_bucket(&self, is_blocked: bool, now: i64) {
-        let mut blocked_since = self.blocked_since.lock();
-        if is_blocked {
-            blocked_since.get_or_insert(now);
-        } else if let Some(since) = blocked_since.take().filter(|since| now - since > MIN_PAUSE) {
-            // A request that is refused for lack of memory shows no sender. The failure has begun before it was noticed.
-            self.watch_all_senders(since - QUEUE_SPREAD, now);
-        }
-    }
-
-    /// Records that no sender could deliver after a time, in ms.
-    fn watch_all_senders(&self, after: i64, now: i64) {
-        if self.sender_labels.is_some() {
-            self.late.watch_outage(None, PastOutage { around: (after, now), began: after, ended: now }, now);
-        }
-    }
-
-    fn resume_outage(&self, sender: &Labels, refused: RefusedSamples, after: i64) {
+    /// Lets a sender have a backlog after a time in ms, unless it has one.
+    pub(super) fn resume_outage(&self, sender: &Labels, refused: RefusedSamples, after: i64) {
         let labels = sender.clone();
         let refused = Some(refused);
         self.resume_backlog(&SenderInfo { labels, refused, backlog_after: Some(after), ..SenderInfo::default() });

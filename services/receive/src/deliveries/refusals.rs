@@ -318,8 +318,8 @@ impl Deliveries {
     }
 
     /// Reads the progress of the backlogs from the series in `slots`, and removes those that are over.
-    pub(super) fn update_backlogs(&self, head: &Head, slots: Slots, now: i64) {
-        let is_blocked = self.blocked_since.lock().is_some();
+    pub(super) fn update_backlogs(&self, head: &Head, slots: Slots, is_steady: impl Fn(&Labels) -> bool, now: i64) {
+        let is_blocked = self.bucket.lock().is_failing();
         let mut backlogs = self.backlogs.lock();
         for (sender, backlog) in backlogs.iter_mut().filter(|(_, backlog)| backlog.is_resumed) {
             let first = backlog.arrived_until + 1;
@@ -338,12 +338,17 @@ impl Deliveries {
             }
             let is_outstanding = backlog.update(head, slots, now);
             // With an entry from its beginning, the next process knows it even if this one loses its disk.
-            if !std::mem::replace(&mut backlog.is_recorded, true) || !is_outstanding {
+            let is_new = !std::mem::replace(&mut backlog.is_recorded, true);
+            if is_new || !is_outstanding {
                 let TimeRange { mint, maxt } = backlog.outage();
                 let ended = if is_outstanding { 0 } else { now.max(backlog.refused.began) };
                 let outage = PastOutage { around: (mint, maxt), began: backlog.refused.began, ended };
                 let name = self.name(&(labels.clone(), String::new()));
                 let sender = SenderInfo { name, labels: labels.clone(), ..SenderInfo::default() };
+                // Rules may have waited for a steady sender all the time.
+                if is_new && !is_steady(labels) {
+                    self.check_repeated(&sender, outage, now);
+                }
                 self.late.watch_outage(Some(&sender), outage, now);
             }
             is_outstanding

@@ -165,7 +165,7 @@ fn the_wait_for_a_refused_sender_begins_when_the_bucket_returns_and_all_senders_
         let sender = Refused::new(refused, [101; 2]);
         sender.send("errors", 0..=90);
         let has_backlog = |second: &i64| {
-            sender.deliveries.note_bucket(*second <= 600, second * 1_000);
+            sender.deliveries.follow_bucket(*second <= 600, &sender.head, Slots::ALL, second * 1_000);
             sender.arrived(*second).is_some()
         };
         let awaited = Vec::from_iter((100..900).step_by(10).filter(has_backlog).filter(|second| *second > 100));
@@ -272,6 +272,44 @@ async fn after_a_time_without_receivers_a_steady_sender_does_not_get_the_series_
 }
 
 #[test]
+fn all_running_senders_have_a_backlog_if_a_request_was_not_read_while_the_bucket_failed() {
+    for (unread, has_backlog) in [(50, false), (100, true)] {
+        let sender = Refused::new(&[], [0; 2]);
+        sender.send("errors", 0..=90);
+        sender.deliveries.note_unread(unread * 1_000);
+        for (second, is_failing) in [(110, true), (120, true), (130, false), (140, false)] {
+            sender.deliveries.follow_bucket(is_failing, &sender.head, Slots::ALL, second * 1_000);
+            assert_eq!(sender.arrived(second).is_some(), has_backlog, "{unread} {second}");
+        }
+        sender.deliver("errors", 100..=150, 150);
+        assert!(sender.arrived(150).is_none() && late_minutes(&sender.deliveries).is_empty());
+    }
+}
+
+#[test]
+fn samples_that_were_given_up_are_a_late_backlog_also_if_they_are_refused_again() {
+    for (refused, expected) in [(100, vec![[1, 8]]), (490, vec![])] {
+        let sender = Refused::new(&["errors"], [101, 200]);
+        assert_eq!([200, 320].map(|second| sender.arrived(second)), [Some(100), None]);
+        let times = TimeRange::new(refused * 1_000, refused * 1_000);
+        sender.deliveries.note_backlog(&[Sampled { times, ..sender.send("errors", 0..=0) }], Slots::ALL, 500_000);
+        assert!(sender.arrived(500).is_some());
+        assert_eq!(late_minutes(&sender.deliveries), expected);
+    }
+}
+
+#[test]
+fn an_old_sample_that_is_repeated_is_no_progress_and_no_late_backlog() {
+    let sender = Refused::new(&["ended"], [101, 200]);
+    let has_backlog = |second: &i64| {
+        sender.deliver("cloud", 120..=120, *second);
+        sender.arrived(*second).is_some()
+    };
+    assert_eq!((200..1_000).step_by(10).filter(has_backlog).max(), Some(310));
+    assert!(late_minutes(&sender.deliveries).is_empty());
+}
+
+#[test]
 fn beside_a_steady_agent_only_the_old_samples_of_other_sources_are_late() {
     let cases = [("up", "node", false), ("job:errors:sum", "sdk", false), ("errors", "sdk", true)];
     for (metric, job, is_late) in cases {
@@ -353,7 +391,10 @@ fn a_steady_sender_that_is_cut_off_after_a_refusal_has_no_late_backlog() {
     deliveries.note_backlog(&[refused], Slots::ALL, 21 * MINUTE);
     minutes(21..=30).for_each(|time| drop(announced(&deliveries, &head, time)));
     let times = TimeRange::new(21 * MINUTE, 31 * MINUTE);
-    deliveries.note_accepted(&[Sampled { times, ..add(&head, "up", minutes(21..=31), 1.0) }], 31 * MINUTE);
+    let request = [Sampled { times, ..add(&head, "up", minutes(21..=31), 1.0) }];
+    deliveries.note_accepted(&request, 31 * MINUTE);
+    // That request was held up.
+    deliveries.note_backlog(&request, Slots::ALL, 31 * MINUTE);
     announced(&deliveries, &head, 31 * MINUTE);
     assert!(late_minutes(&deliveries).is_empty());
 }

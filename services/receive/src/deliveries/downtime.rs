@@ -1,0 +1,84 @@
+//! Follows the times in which no sender could deliver: no receiver has run, or the bucket has failed.
+//!
+//! A [refused request](super::refusals) shows which sender has a backlog. But a receiver that is down sees no requests, and one whose memory is
+//! full does not read them. In these cases, each sender that was running is expected to have a backlog.
+//!
+//! For example, the only receiver is down from 12:00 to 12:10. The next one reads in the bucket that a member last ran at 12:00. The series of
+//! `west` stop at that time, so answers have a warning until they have caught up.
+//!
+//! The invariant: such a time is a [past outage](super::past_outages) of all senders if it lasts over a minute, or if requests were not read.
+
+use super::Deliveries;
+use super::past_outages::PastOutage;
+use super::times::{MIN_PAUSE, QUEUE_SPREAD};
+use farview_head::Head;
+use farview_model::{Slots, TimeRange};
+use farview_storeapi::RefusedSamples;
+
+/// Times are in ms.
+#[derive(Default)]
+pub(super) struct BucketState {
+    /// The time at which this member has noticed the current failure. That may have begun up to [`QUEUE_SPREAD`] earlier.
+    failing_since: Option<i64>,
+    /// Whether all senders were given a backlog for it.
+    expects_all: bool,
+    /// The last time at which a request was refused without being read.
+    last_unread: Option<i64>,
+}
+
+impl BucketState {
+    pub(super) fn is_failing(&self) -> bool {
+        self.failing_since.is_some()
+    }
+}
+
+impl Deliveries {
+    /// Records a request that was refused at a time in ms, before its series were known.
+    pub(crate) fn note_unread(&self, now: i64) {
+        self.bucket.lock().last_unread = Some(now);
+    }
+
+    /// Records whether the bucket keeps all members from accepting samples at a time, in ms. This member holds the series of `slots`.
+    pub(crate) fn follow_bucket(&self, is_failing: bool, head: &Head, slots: Slots, now: i64) {
+        let mut bucket = self.bucket.lock();
+        let Some(since) = bucket.failing_since.or(is_failing.then_some(now)) else { return };
+        let after = since - QUEUE_SPREAD;
+        let expected_all = bucket.expects_all;
+        let expects_all = bucket.last_unread >= Some(after) && !slots.is_empty() && self.sender_labels.is_some();
+        bucket.failing_since = is_failing.then_some(since);
+        bucket.expects_all = is_failing && expects_all;
+        drop(bucket);
+        if expects_all && !expected_all {
+            self.expect_running_senders(TimeRange::new(after, now), head, slots);
+        }
+        if !is_failing && (expects_all || now - since > MIN_PAUSE) {
+            self.watch_all_senders(after, now);
+        }
+    }
+
+    /// Follows the time before the start of this member, if no receiver has run for over a minute. `now` is in ms.
+    pub(super) fn follow_downtime(&self, head: &Head, slots: Slots, now: i64) {
+        if let Some(downtime) = self.downtime.get().filter(|times| times.maxt - times.mint > MIN_PAUSE) {
+            self.watch_all_senders(downtime.mint, now);
+            self.expect_running_senders(TimeRange::new(downtime.mint, now - MIN_PAUSE), head, slots);
+        }
+    }
+
+    /// Lets the senders have a backlog whose series have stopped at these times, or just before.
+    fn expect_running_senders(&self, times: TimeRange, head: &Head, slots: Slots) {
+        let after = times.mint;
+        let streams = head.streams();
+        // A job that has ended earlier has no backlog.
+        let last_samples = TimeRange::new(after - MIN_PAUSE, times.maxt);
+        for sender in self.interrupted(streams.iter().map(|stream| &**stream), last_samples, slots).keys() {
+            self.resume_outage(sender, RefusedSamples { began: after, until: after }, after);
+        }
+    }
+
+    /// Records that no sender could deliver after a time, in ms.
+    fn watch_all_senders(&self, after: i64, now: i64) {
+        if self.sender_labels.is_some() {
+            self.late.watch_outage(None, PastOutage { around: (after, now), began: after, ended: now }, now);
+        }
+    }
+}
