@@ -15,6 +15,9 @@ use farview_head::Head;
 use farview_model::{Slots, TimeRange};
 use farview_storeapi::RefusedSamples;
 
+/// Maximum time between two signs of a running receiver in the bucket, in ms.
+const RENEWED_WITHIN: i64 = 40_000;
+
 /// Times are in ms.
 #[derive(Default)]
 pub(super) struct BucketState {
@@ -56,11 +59,15 @@ impl Deliveries {
         }
     }
 
-    /// Follows the time before the start of this member, if no receiver has run for over a minute. `now` is in ms.
+    /// Follows the time before the start of this member, if no receiver has run. `now` is in ms.
     pub(super) fn follow_downtime(&self, head: &Head, slots: Slots, now: i64) {
-        if let Some(downtime) = self.downtime.get().filter(|times| times.maxt - times.mint > MIN_PAUSE) {
-            self.watch_all_senders(downtime.mint, now);
-            self.expect_running_senders(TimeRange::new(downtime.mint, now - MIN_PAUSE), head, slots);
+        let Some(TimeRange { mint, maxt }) = self.downtime.get().copied() else { return };
+        if maxt - mint > RENEWED_WITHIN {
+            self.watch_all_senders(mint, now);
+        }
+        // After an ordinary restart, the series that have just ended must not cause a warning.
+        if maxt - mint > MIN_PAUSE {
+            self.expect_running_senders(TimeRange::new(mint, now - QUEUE_SPREAD), head, slots);
         }
     }
 

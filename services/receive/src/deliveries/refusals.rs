@@ -321,7 +321,8 @@ impl Deliveries {
     pub(super) fn update_backlogs(&self, head: &Head, slots: Slots, is_steady: impl Fn(&Labels) -> bool, now: i64) {
         let is_blocked = self.bucket.lock().is_failing();
         let mut backlogs = self.backlogs.lock();
-        for (sender, backlog) in backlogs.iter_mut().filter(|(_, backlog)| backlog.is_resumed) {
+        // Just after the beginning of a failure, its series would count as caught up.
+        for (sender, backlog) in backlogs.iter_mut().filter(|(_, backlog)| backlog.is_resumed && !is_blocked) {
             let first = backlog.arrived_until + 1;
             for (id, external) in self.running_series(sender, head, slots, first - MAX_INTERVAL) {
                 // It may have had its last refused sample an interval before the others.

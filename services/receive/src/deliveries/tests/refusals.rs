@@ -246,7 +246,13 @@ async fn senders_have_a_backlog_after_a_time_without_receivers() {
         sender.send("errors", 0..=90);
         sender
     };
-    assert_eq!(start(100..150).await.arrived(160), None, "a delay of under a minute is normal");
+    for (end, is_reported) in [(130, false), (150, true)] {
+        let sender = start(100..end).await;
+        assert_eq!(sender.arrived(160), None, "a delay of under a minute is normal");
+        sender.deliver("errors", 110..=120, 300);
+        assert_eq!(sender.arrived(300).is_some(), is_reported);
+    }
+    assert!(start(70..135).await.arrived(136).is_some(), "the last receiver has run for longer than the bucket shows");
     let sender = start(100..400).await;
     assert_eq!([400, 401].map(|second| sender.arrived(second).is_some()), [true; 2]);
     sender.deliver("errors", 100..=410, 410);
@@ -277,7 +283,7 @@ fn all_running_senders_have_a_backlog_if_a_request_was_not_read_while_the_bucket
         let sender = Refused::new(&[], [0; 2]);
         sender.send("errors", 0..=90);
         sender.deliveries.note_unread(unread * 1_000);
-        for (second, is_failing) in [(110, true), (120, true), (130, false), (140, false)] {
+        for (second, is_failing) in [(101, true), (102, true), (120, true), (130, false), (140, false)] {
             sender.deliveries.follow_bucket(is_failing, &sender.head, Slots::ALL, second * 1_000);
             assert_eq!(sender.arrived(second).is_some(), has_backlog, "{unread} {second}");
         }
