@@ -536,6 +536,22 @@ async fn a_sender_has_a_backlog_if_it_stops_waiting_for_the_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_sender_has_a_backlog_while_its_request_is_held_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = s3(dir.path()).await;
+    let bucket = format!("--objstore.config={}", server.yaml("bucket"));
+    let (all, url) = start_all(dir.path(), &[&bucket, "--farview.journal-timeout=5m", "--no-farview.compaction"]).await;
+    let time = now();
+    push(&url, time - 1_000).await;
+    server.inject(|method, _| (method == "PUT").then_some(Fault::Refuse(500, None)));
+    let has_backlog = |answer: &Answer| answer.warnings().iter().any(|text| text.contains("it has a backlog"));
+    tokio::select! {
+        response = try_push(&url, time, Duration::from_mins(5)) => panic!("{response:?}"),
+        answer = all.until(COUNT, &[], "the backlog", has_backlog) => assert_eq!(count(&answer.unwrap()), SERIES),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_sender_has_a_backlog_after_a_time_without_receivers_although_all_disks_are_lost() {
     let dir = tempfile::tempdir().unwrap();
     let server = s3(dir.path()).await;

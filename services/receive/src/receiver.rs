@@ -16,8 +16,11 @@ use farview_siblings::{Kind, StepAside};
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use scopeguard::ScopeGuard;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 /// Time for which the doctor is told of a problem with a request, in ms.
 const REPORTED_FOR: i64 = 5 * 60_000;
@@ -25,6 +28,8 @@ const REPORTED_FOR: i64 = 5 * 60_000;
 const LOG_INTERVAL: i64 = 10_000;
 /// A sender has a backlog after a request that took this long, in ms.
 const HELD_UP_AFTER: i64 = 10_000;
+/// A sender that hangs up earlier does not want an answer, and will not repeat its request. In ms.
+const MIN_TIMEOUT: i64 = 900;
 
 /// Stores the requests of all protocols.
 pub(crate) struct Receiver {
@@ -212,12 +217,18 @@ impl Receiver {
         let arrived = self.journal.now();
         self.deliveries.note_early_scrapes(&intake.late_scrapes, arrived);
         // A sender that stops waiting ends this call. It repeats the request, as after a refusal.
-        let mut unanswered = scopeguard::guard(&mut intake, |intake| self.note_backlog(&intake.sampled));
+        let mut unanswered = scopeguard::guard(&mut intake, |intake| {
+            self.note_backlog(&intake.sampled);
+            if self.journal.now() - arrived >= MIN_TIMEOUT {
+                self.deliveries.note_answer(&intake.sampled, false);
+            }
+        });
         let written = self.write(&sender.tenant, &mut unanswered).await;
         ScopeGuard::into_inner(unanswered);
         let is_repeated = written.as_ref().is_err_and(|refusal| refusal.status == StatusCode::SERVICE_UNAVAILABLE);
         if written.is_ok() {
             self.deliveries.note_accepted(&intake.sampled, arrived);
+            self.deliveries.note_answer(&intake.sampled, true);
         } else if !is_repeated {
             intake.rejected.append(&mut intake.sampled);
         }
@@ -265,7 +276,15 @@ impl Receiver {
         if fault.is_none() {
             intake.outcome.settle()?;
         }
-        self.journal.write_all(intake.take_batches()).await.map_err(Refusal::unavailable)?;
+        let mut writing = pin!(self.journal.write_all(intake.take_batches()));
+        let written = match timeout(Duration::from_millis(HELD_UP_AFTER.unsigned_abs()), &mut writing).await {
+            Ok(written) => written,
+            Err(_) => {
+                self.note_backlog(&intake.sampled);
+                writing.await
+            }
+        };
+        written.map_err(Refusal::unavailable)?;
         fault.map_or(Ok(()), Err)
     }
 }

@@ -47,6 +47,8 @@ struct Followed {
     has_ended: bool,
     /// Whether it is the result of a rule. The later results wait for the end of this backlog.
     is_result: bool,
+    /// Whether its sender has stopped waiting for an answer. It has a backlog even if that request was stored afterwards.
+    is_unanswered: bool,
 }
 
 impl Followed {
@@ -63,6 +65,7 @@ impl Followed {
             shortest_delay: i64::MAX,
             has_ended: false,
             is_result: false,
+            is_unanswered: false,
         }
     }
 
@@ -137,11 +140,12 @@ impl Followed {
     /// Returns for how long it is awaited without progress, unless it has caught up.
     fn patience(&self, outage_until: i64, now: i64) -> Option<i64> {
         let delay = now - self.complete - self.interval.unwrap_or(0);
+        let is_waiting = self.is_unanswered && self.complete <= self.refused.maxt;
         if self.has_ended && self.last == Some(self.complete) {
             None
         } else if self.is_result {
             (self.last < Some(self.refused.maxt)).then_some(DROPPED_AFTER)
-        } else if self.after_gap.is_some() || self.complete < outage_until.max(self.refused.maxt) {
+        } else if is_waiting || self.after_gap.is_some() || self.complete < outage_until.max(self.refused.maxt) {
             Some(DROPPED_AFTER)
         } else {
             (delay > CAUGHT_UP_WITHIN).then_some(IDLE_FOR)
@@ -291,6 +295,20 @@ impl Deliveries {
         }
         for (id, (sender, followed)) in others.into_iter().filter(|(_, (sender, _))| affected.contains(sender)) {
             backlogs.entry(sender).and_modify(|backlog| backlog.follow(id, followed));
+        }
+    }
+
+    /// Records whether the sender of some series has got the answer that they are stored.
+    pub(crate) fn note_answer(&self, series: &[Sampled], is_answered: bool) {
+        if self.backlogs.lock().is_empty() {
+            return;
+        }
+        for Sampled { external, key, .. } in series {
+            let sender = self.sender(external, record::labels(key).unwrap_or_default().iter());
+            let mut backlogs = self.backlogs.lock();
+            if let Some(followed) = backlogs.get_mut(&sender).and_then(|one| one.series.get_mut(&record::id(key))) {
+                followed.is_unanswered = !is_answered;
+            }
         }
     }
 

@@ -316,6 +316,21 @@ fn an_old_sample_that_is_repeated_is_no_progress_and_no_late_backlog() {
 }
 
 #[test]
+fn a_sender_that_has_got_no_answer_has_a_backlog_until_it_repeats_its_request_or_goes_on() {
+    for is_repeated in [true, false] {
+        let sender = Refused::new(&["errors"], [102; 2]);
+        let request = [sender.request("errors", 100..=100)];
+        sender.deliveries.note_answer(&request, false);
+        assert_eq!([105, 115].map(|second| sender.arrived(second)), [Some(100); 2]);
+        match is_repeated {
+            true => sender.deliveries.note_answer(&request, true),
+            false => drop(sender.send("errors", 110..=110)),
+        }
+        assert_eq!(sender.arrived(116), None);
+    }
+}
+
+#[test]
 fn beside_a_steady_agent_only_the_old_samples_of_other_sources_are_late() {
     let cases = [("up", "node", false), ("job:errors:sum", "sdk", false), ("errors", "sdk", true)];
     for (metric, job, is_late) in cases {
