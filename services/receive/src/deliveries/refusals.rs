@@ -44,6 +44,8 @@ struct Followed {
     interval: Option<i64>,
     /// The shortest delay with which it has been complete.
     shortest_delay: i64,
+    /// The age of its first refused sample, if this member has refused it. Its usual delay is at most that long.
+    first_delay: Option<i64>,
     has_ended: bool,
     /// Whether it is the result of a rule. The later results wait for the end of this backlog.
     is_result: bool,
@@ -63,6 +65,7 @@ impl Followed {
             last: None,
             interval: None,
             shortest_delay: i64::MAX,
+            first_delay: None,
             has_ended: false,
             is_result: false,
             is_unanswered: false,
@@ -218,10 +221,12 @@ impl Backlog {
             let outage_until = series.outage_until(&self.refused, last_refusal);
             has_lost_series |= !is_held;
             let Some(patience) = series.patience(outage_until, now).filter(|_| is_held) else { return false };
-            // A series may always be late. Beyond the outage, it makes progress only if its delay shrinks.
+            // A series may always be late. Beyond the outage, it makes progress only if it is later than usual, or its delay shrinks.
             let delay = now - series.complete;
             let is_within_outage = patience > IDLE_FOR || series.complete <= last_refusal;
-            if has_advanced && (is_within_outage || delay < series.shortest_delay - 1_000) {
+            let is_unusual =
+                series.first_delay.is_some_and(|usual| delay - series.interval.unwrap_or(0) > usual + QUEUE_SPREAD);
+            if has_advanced && (is_within_outage || is_unusual || delay < series.shortest_delay - 1_000) {
                 series.shortest_delay = series.shortest_delay.min(delay);
                 self.active = now;
             }
@@ -274,7 +279,7 @@ impl Deliveries {
             backlog.usual_delay = backlog.usual_delay.min(now - times.maxt).max(0);
             backlog.last_refusal = Some(now);
             backlog.active = now;
-            backlog.follow(record::id(key), followed);
+            backlog.follow(record::id(key), Followed { first_delay: Some(now - times.mint), ..followed });
         }
     }
 

@@ -133,6 +133,16 @@ fn beyond_the_outage_a_late_series_has_a_backlog_only_while_it_gains() {
 }
 
 #[test]
+fn a_series_that_was_on_time_has_a_backlog_while_it_stays_behind() {
+    let sender = Refused::new(&["errors"], [101, 200]);
+    for second in (200..=600).step_by(10) {
+        sender.send("errors", 100..=second - 70);
+        assert!(sender.arrived(second).is_some(), "{second}");
+    }
+    assert_eq!(sender.arrived(620), None, "it has ended");
+}
+
+#[test]
 fn series_that_have_ended_or_were_rejected_are_not_awaited() {
     let sender = Refused::new(&["ended", "rejected"], [101, 200]);
     add(&sender.head, "ended", [100_000], f64::from_bits(STALE_NAN_BITS));
