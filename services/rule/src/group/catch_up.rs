@@ -240,7 +240,7 @@ impl RuleRun {
                 && !affected.affects(&alert.labels)
                 && is_new(alert)
         });
-        self.sent.add(&alerts);
+        self.sent.add_late(&alerts);
         self.send(scope, alerts);
     }
 

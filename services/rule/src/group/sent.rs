@@ -24,6 +24,11 @@ impl SentAlerts {
         }
     }
 
+    /// Like [`Self::add`], for the changes within a gap. An end without its start is left out, because a longer gap may still find that start.
+    pub(super) fn add_late(&mut self, alerts: &[Notification]) {
+        self.add(&Vec::from_iter(alerts.iter().filter(|alert| !self.lacks_start(alert)).cloned()));
+    }
+
     /// Returns whether this change of an alert, or a later one, was sent.
     pub(super) fn covers(&self, alert: &Notification) -> bool {
         self.0.get(&alert.labels).is_some_and(|changed| *changed >= changed_at(alert))
@@ -56,6 +61,8 @@ mod tests {
         let changes = [change(10, 50, false), change(10, 20, true), change(30, 70, false)];
         let mut sent = SentAlerts::default();
         assert_eq!(changes.each_ref().map(|one| sent.lacks_start(one)), [false, true, false]);
+        sent.add_late(&changes[1..2]);
+        assert!(!sent.covers(&changes[0]), "an end does not hide a start that was never sent");
         sent.add(&changes[..1]);
         assert!(!sent.lacks_start(&changes[1]));
         assert_eq!(changes.each_ref().map(|one| sent.covers(one)), [true, false, false]);
