@@ -160,6 +160,11 @@ impl Deliveries {
         is_rule_result(metric) || self.late.is_recorded(metric)
     }
 
+    /// Returns whether all these series are results of rules.
+    pub(crate) fn are_results(&self, series: &[Sampled]) -> bool {
+        series.iter().all(|one| self.is_result(record::labels(&one.key).unwrap_or_default().metric_name()))
+    }
+
     fn is_sender_label(&self, name: &str) -> bool {
         self.sender_labels.iter().flatten().any(|label| label == name)
     }

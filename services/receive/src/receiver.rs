@@ -28,7 +28,7 @@ const REPORTED_FOR: i64 = 5 * 60_000;
 const LOG_INTERVAL: i64 = 10_000;
 /// A sender has a backlog after a request that took this long, in ms.
 const HELD_UP_AFTER: i64 = 10_000;
-/// A sender that hangs up earlier does not want an answer, and will not repeat its request. In ms.
+/// A sender that hangs up earlier has stopped or wants no answer, and will not repeat its request. In ms.
 const MIN_TIMEOUT: i64 = 900;
 
 /// Stores the requests of all protocols.
@@ -216,10 +216,11 @@ impl Receiver {
         }
         let arrived = self.journal.now();
         self.deliveries.note_early_scrapes(&intake.late_scrapes, arrived);
-        // A sender that stops waiting ends this call. It repeats the request, as after a refusal.
+        // A sender that stops waiting ends this call. It repeats the request, as after a refusal. Rulers wait for longer
+        // than `HELD_UP_AFTER`, so one that hangs up has stopped.
         let mut unanswered = scopeguard::guard(&mut intake, |intake| {
-            self.note_backlog(&intake.sampled);
-            if self.journal.now() - arrived >= MIN_TIMEOUT {
+            if self.journal.now() - arrived >= MIN_TIMEOUT && !self.deliveries.are_results(&intake.sampled) {
+                self.note_backlog(&intake.sampled);
                 self.deliveries.note_answer(&intake.sampled, false);
             }
         });
