@@ -2,7 +2,8 @@
 //!
 //! A sender is a tenant and the values of some labels, such as `cluster`. Two things show that its samples are outstanding. A steady sender
 //! has sent `up` for 15 minutes, and is expected to go on. And a sender whose request was [refused](refusals) has a backlog, until the series of that
-//! request have reached the present. So do all senders after a [`downtime`]. [`past_outages`] notices the samples that arrive later.
+//! request have reached the present. So do all senders after a [`downtime`]. [`pauses`] has the series that do not go on, and
+//! [`past_outages`] notices the samples that arrive later.
 //!
 //! Both are read from the series in memory, so it does not matter which member gets the requests. Each member announces what its own slots
 //! show, and the query services put that together. [`outage`] follows the other series of a sender that is late.
@@ -26,6 +27,7 @@ mod newcomers;
 mod origins;
 mod outage;
 mod past_outages;
+mod pauses;
 mod progress;
 mod refusals;
 mod rhythm;
@@ -48,13 +50,14 @@ use farview_head::record;
 use farview_head::{Head, SeriesRef, Stream};
 use farview_journal::{Journal, JournalError};
 use farview_model::{Labels, METRIC_NAME, Slots, TimeRange};
-use farview_storeapi::SenderInfo;
+use farview_storeapi::{RefusedSamples, SenderInfo};
 use late::LateBacklogs;
 use newcomers::Newcomers;
 use origins::Origins;
 use outage::{Interrupted, LastSamples, Outage};
 use parking_lot::Mutex;
 use past_outages::OldSamples;
+use pauses::Pauses;
 use refusals::Backlog;
 use silences::Silence;
 use std::collections::{BTreeMap, BTreeSet};
@@ -123,8 +126,10 @@ pub(crate) struct Deliveries {
     pub(crate) downtime: Arc<OnceLock<TimeRange>>,
     /// Whether a round has announced the backlogs that were outstanding at the start.
     has_taken_over: AtomicBool,
+    has_followed_downtime: AtomicBool,
     bucket: Mutex<BucketState>,
     old_samples: Mutex<OldSamples>,
+    pauses: Mutex<Pauses>,
     newcomers: Mutex<Newcomers>,
     stragglers: Mutex<Stragglers>,
     unseen: Mutex<Unseen>,
@@ -155,9 +160,20 @@ impl Deliveries {
         !slots.is_empty() && self.late.read.initialized() && !self.has_taken_over.load(Ordering::Acquire)
     }
 
-    /// Returns whether rulers write a metric.
+    /// Returns whether a ruler of Farview writes a metric. A colon does not show that: some exporters use it, and Prometheus sends the
+    /// results of its own rules.
     fn is_result(&self, metric: &str) -> bool {
-        is_rule_result(metric) || self.late.is_recorded(metric)
+        is_ruler_state(metric) || self.late.is_recorded(metric)
+    }
+
+    /// Returns a function like [`Self::is_result`] that takes no lock.
+    fn results(&self) -> impl Fn(&str) -> bool + use<> {
+        let recorded = self.late.recorded_metrics();
+        move |metric| is_ruler_state(metric) || recorded.contains(metric)
+    }
+
+    fn has_replica_label(&self, external: &Labels) -> bool {
+        self.replica_labels.iter().any(|name| external.get(name).is_some())
     }
 
     /// Returns whether all these series are results of rules.
@@ -233,8 +249,8 @@ impl Deliveries {
         let takes_over = self.has_to_take_over(slots);
         if takes_over {
             self.take_over_outages();
-            self.follow_downtime(head, slots, now);
         }
+        self.follow_downtime(head, slots, now);
         let streams = head.streams();
         let found = Vec::from_iter(streams.iter().map(|stream| ScrapeSeries::select(stream, slots)));
         let mut targets = self.targets(&found, now);
@@ -283,6 +299,7 @@ impl Deliveries {
             shards.take_while(|(key, _)| key.0 == *labels).any(|(_, info)| info.is_steady)
         };
         self.update_backlogs(head, slots, is_steady, now);
+        let paused = self.follow_pauses(head, slots, (&senders, &targets), now);
         for (labels, backlog) in self.backlogs.lock().iter() {
             let info = senders
                 .entry((labels.clone(), String::new()))
@@ -290,6 +307,15 @@ impl Deliveries {
             info.refused = Some(backlog.refused);
             info.is_backlog_new = false;
             info.backlog_after = Some(backlog.arrived_until.min(info.backlog_after.unwrap_or(i64::MAX)));
+        }
+        for (labels, stops) in paused {
+            let info =
+                senders.entry((labels, String::new())).or_insert_with_key(|key| named(key, SenderInfo::default()));
+            if info.backlog_after.is_none() {
+                info.refused = Some(RefusedSamples { began: stops.mint, until: stops.maxt });
+                info.unanswered_since = Some(stops.mint.min(info.unanswered_since.unwrap_or(i64::MAX)));
+                info.last_silence = info.last_silence.max(Some(stops.maxt));
+            }
         }
         self.add_other_tenants(&mut senders);
         let of_rulers = streams.iter().flat_map(|stream| self.follow_rulers(stream, slots, now)).take(MAX_SENDERS);
@@ -307,7 +333,7 @@ impl Deliveries {
         for (key, all) in targets.iter().take(MAX_SENDERS) {
             self.late.end_stragglers(&self.name(key), |stored| stragglers.restore(key, all, stored));
         }
-        stragglers.update(targets, slots, now)
+        stragglers.update(targets, slots, &|metric| self.is_result(metric), now)
     }
 
     /// Records since when rules wait for each sender.
@@ -362,9 +388,7 @@ impl Deliveries {
         let waiting = rulers::waiting_results(stream, slots, now);
         waiting.iter().for_each(|info| self.late.note_result(info.labels.metric_name(), None));
         let metrics = rulers::recorded_metrics(stream, slots, now);
-        // Query services recognise the other metrics by their names.
-        let unusual = metrics.iter().filter(|info| info.reach.is_none() || !info.labels.metric_name().contains(':'));
-        unusual.chain(&rulers::wrong_results(stream, slots)).for_each(|entry| self.late.adopt(entry, now));
+        metrics.iter().chain(&rulers::wrong_results(stream, slots)).for_each(|entry| self.late.adopt(entry, now));
         [waiting, rulers::heartbeats(stream, slots), metrics].concat()
     }
 
@@ -395,9 +419,7 @@ impl Deliveries {
 
     /// Announces the silent agents that have no replica label, and watches for their backlogs. `newest` is the last scrape, in ms.
     fn follow_stopped_targets(&self, info: &mut SenderInfo, targets: &[Target<'_>], newest: i64, now: i64) {
-        let has_replica_label =
-            |target: &Target<'_>| self.replica_labels.iter().any(|name| target.stream.external().get(name).is_some());
-        let stopped = Stopped::of(targets, newest, has_replica_label);
+        let stopped = Stopped::of(targets, newest, |target| self.has_replica_label(target.stream.external()));
         let silences = stopped.silences();
         info.unanswered_since = silences.iter().copied().chain(info.unanswered_since).min();
         info.last_silence = silences.into_iter().chain(info.last_silence).max();
@@ -556,12 +578,11 @@ impl Deliveries {
         slots: Slots,
     ) -> Interrupted {
         let mut found = Interrupted::new();
-        let recorded = self.late.recorded_metrics();
+        let is_result = self.results();
         for stream in streams {
             stream.each_stopped(times, slots, |series| {
                 // A ruler that writes to the receivers waits for the sender, so its results stop too.
-                let is_result = |name: &str| is_rule_result(name) || recorded.contains(name);
-                if series.has_ended() || series.get(METRIC_NAME).is_some_and(is_result) {
+                if series.has_ended() || is_result(series.metric_name()) {
                     return;
                 }
                 let targets = found.entry(self.sender(stream.external(), series.pairs())).or_default();
@@ -591,20 +612,18 @@ pub(crate) fn is_late_scrape(labels: &[(&str, &str)], time: i64, now: i64) -> bo
     now - time >= QUEUE_SPREAD && labels.iter().any(is_of_scrapes)
 }
 
-/// Returns whether rulers write a metric, as far as its name shows that.
-pub(crate) fn is_rule_result(name: &str) -> bool {
-    name.contains(':')
-        || [
-            "ALERTS",
-            "farview_rule_alert_",
-            "farview_alert_",
-            "farview_rule_correct",
-            "farview_rule_early_",
-            "farview_rule_heartbeat",
-            "farview_rule_renamed_",
-        ]
-        .iter()
-        .any(|prefix| name.starts_with(prefix))
+/// Returns whether a metric is one in which rulers keep their alerts and their progress.
+pub(crate) fn is_ruler_state(name: &str) -> bool {
+    const PREFIXES: [&str; 7] = [
+        "ALERTS",
+        "farview_rule_alert_",
+        "farview_alert_",
+        "farview_rule_correct",
+        "farview_rule_early_",
+        "farview_rule_heartbeat",
+        "farview_rule_renamed_",
+    ];
+    PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 #[cfg(test)]

@@ -149,7 +149,7 @@ fn compress((writer, batch): &mut (RecordWriter, Batch), min_bytes: usize) -> Re
 }
 
 /// Returns whether a sender drops the samples that get this status.
-fn is_final(status: StatusCode) -> bool {
+pub(crate) fn is_final(status: StatusCode) -> bool {
     status != StatusCode::SERVICE_UNAVAILABLE
 }
 

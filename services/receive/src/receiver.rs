@@ -2,7 +2,7 @@
 
 use crate::admission::Admission;
 use crate::deliveries::{Deliveries, Sampled};
-use crate::intake::{Intake, Outcome, Rules};
+use crate::intake::{Intake, Outcome, Rules, is_final};
 use crate::memory::Memory;
 use crate::metrics::Metrics;
 use crate::refusal::Refusal;
@@ -226,7 +226,7 @@ impl Receiver {
         });
         let written = self.write(&sender.tenant, &mut unanswered).await;
         ScopeGuard::into_inner(unanswered);
-        let is_repeated = written.as_ref().is_err_and(|refusal| refusal.status == StatusCode::SERVICE_UNAVAILABLE);
+        let is_repeated = written.as_ref().is_err_and(|refusal| !is_final(refusal.status));
         if written.is_ok() {
             self.deliveries.note_accepted(&intake.sampled, arrived);
             self.deliveries.note_answer(&intake.sampled, true);

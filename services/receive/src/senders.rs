@@ -1,6 +1,6 @@
 //! The sender of a request. Notices senders with equal labels, and replicas whose label is unknown.
 
-use crate::deliveries::is_rule_result;
+use crate::deliveries::is_ruler_state;
 use crate::refusal::Refusal;
 use crate::sample::{Sample, Value, show};
 use axum::http::StatusCode;
@@ -110,7 +110,8 @@ pub(crate) fn targets(head: &Head) -> Vec<(u32, farview_facts::Labels)> {
         let others = stream.select(&without_up(&up), recent, Slots::ALL);
         let mut seen = HashSet::new();
         let others = others.iter().filter(|series| {
-            !is_rule_result(series.metric_name()) && seen.insert(TARGET_LABELS.map(|name| series.get(name)))
+            let may_be_result = series.metric_name().contains(':') || is_ruler_state(series.metric_name());
+            !may_be_result && seen.insert(TARGET_LABELS.map(|name| series.get(name)))
         });
         found.extend(up.iter().chain(others).map(|series| series.labels().with(stream.external())));
     }

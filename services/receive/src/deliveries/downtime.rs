@@ -12,11 +12,10 @@ use super::Deliveries;
 use super::past_outages::PastOutage;
 use super::times::{MIN_PAUSE, QUEUE_SPREAD};
 use farview_head::Head;
+use farview_member::RENEWED_WITHIN;
 use farview_model::{Slots, TimeRange};
 use farview_storeapi::RefusedSamples;
-
-/// Maximum time between two signs of a running receiver in the bucket, in ms.
-const RENEWED_WITHIN: i64 = 40_000;
+use std::sync::atomic::Ordering;
 
 /// Times are in ms.
 #[derive(Default)]
@@ -59,9 +58,13 @@ impl Deliveries {
         }
     }
 
-    /// Follows the time before the start of this member, if no receiver has run. `now` is in ms.
+    /// Follows the time before the start of this member, if no receiver has run. It does so once, when it has that time and its series. `now` is in ms.
     pub(super) fn follow_downtime(&self, head: &Head, slots: Slots, now: i64) {
         let Some(TimeRange { mint, maxt }) = self.downtime.get().copied() else { return };
+        if slots.is_empty() || !self.late.read.initialized() || self.has_followed_downtime.swap(true, Ordering::Relaxed)
+        {
+            return;
+        }
         if maxt - mint > RENEWED_WITHIN {
             self.watch_all_senders(mint, now);
         }

@@ -113,7 +113,7 @@ struct Sender {
     /// In the entry [`RESULTS`], the metrics for which a ruler has waited.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     metrics: BTreeSet<String>,
-    /// In the entry [`RESULTS`], the metrics that query services have named, each with its [`SenderInfo::reach`].
+    /// In the entry [`RESULTS`], the metrics that rulers and query services have named, each with its [`SenderInfo::reach`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     reaches: BTreeMap<String, i64>,
 }
@@ -286,11 +286,12 @@ impl LateBacklogs {
             .collect()
     }
 
-    /// Returns all outages, each with the labels of its sender.
-    pub(super) fn all_outages(&self) -> Vec<(Labels, PastOutage)> {
+    /// Returns the outages that are awaited, or have ended after a time in ms. Each has the labels of its sender.
+    pub(super) fn outages_after(&self, time: i64) -> Vec<(Labels, PastOutage)> {
         let senders = &self.state.lock().senders;
         let all = senders.values().flat_map(|sender| sender.outages.iter().map(move |outage| (sender, outage)));
-        all.map(|(sender, outage)| (Labels::from_pairs(&sender.labels), *outage)).collect()
+        let recent = all.filter(|(_, outage)| outage.is_awaited() || outage.ended > time);
+        recent.map(|(sender, outage)| (Labels::from_pairs(&sender.labels), *outage)).collect()
     }
 
     fn start_watching(&self, sender: &SenderInfo, times: Sender, now: i64) {
@@ -423,7 +424,9 @@ impl LateBacklogs {
         let mut all = Vec::from_iter(senders.iter().filter(|(_, sender)| !sender.late.is_empty()).map(describe));
         if let Some(results) = senders.get(RESULTS).filter(|_| !all.is_empty()) {
             all.extend(results.metrics.iter().map(|metric| SenderInfo::of_result(metric, None)));
-            all.extend(results.reaches.iter().map(|(metric, reach)| SenderInfo::of_result(metric, Some(*reach))));
+            // Query services recognise the other metrics by their names.
+            let unusual = results.reaches.iter().filter(|(metric, reach)| **reach > 0 || !metric.contains(':'));
+            all.extend(unusual.map(|(metric, reach)| SenderInfo::of_result(metric, Some(*reach))));
         }
         all
     }

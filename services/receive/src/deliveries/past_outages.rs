@@ -115,7 +115,7 @@ impl Deliveries {
         }
         let source = Source {
             sender: self.sender(external, own.iter()),
-            has_replica_label: self.replica_labels.iter().any(|name| external.get(name).is_some()),
+            has_replica_label: self.has_replica_label(external),
             target: ["job", "instance"].map(|name| own.get(name).unwrap_or_default().to_owned()),
         };
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((external, own, times.mint, times.maxt));
@@ -177,7 +177,7 @@ impl Deliveries {
 
     /// Continues the backlogs that the bucket has as outstanding.
     pub(super) fn take_over_outages(&self) {
-        for (sender, outage) in self.late.all_outages().into_iter().filter(|(_, outage)| outage.is_awaited()) {
+        for (sender, outage) in self.late.outages_after(i64::MAX) {
             let refused = RefusedSamples { began: outage.began, until: outage.around.1 };
             self.resume_outage(&sender, refused, outage.around.0);
         }

@@ -10,7 +10,7 @@
 //! the sender has delivered the ten minutes.
 //!
 //! The invariant: a backlog ends only if all these series have caught up, or if no samples have arrived for a while although this member
-//! could accept them. Its times are then a [past outage](super::past_outages).
+//! could accept them. Its times are then a [past outage](super::past_outages), and the series that have stopped are a [pause](super::pauses).
 
 use super::past_outages::PastOutage;
 use super::targets::samples_of;
@@ -47,8 +47,8 @@ struct Followed {
     /// The age of its first refused sample, if this member has refused it. Its usual delay is at most that long.
     first_delay: Option<i64>,
     has_ended: bool,
-    /// Whether it is the result of a rule. The later results wait for the end of this backlog.
-    is_result: bool,
+    /// It is empty for a series that was found in memory.
+    metric: String,
     /// Whether its sender has stopped waiting for an answer. It has a backlog even if that request was stored afterwards.
     is_unanswered: bool,
 }
@@ -67,7 +67,7 @@ impl Followed {
             shortest_delay: i64::MAX,
             first_delay: None,
             has_ended: false,
-            is_result: false,
+            metric: String::new(),
             is_unanswered: false,
         }
     }
@@ -140,13 +140,14 @@ impl Followed {
         last_refusal - (refused.began - self.refused.mint).max(0) - self.interval.unwrap_or(0) - CAUGHT_UP_WITHIN
     }
 
-    /// Returns for how long it is awaited without progress, unless it has caught up.
-    fn patience(&self, outage_until: i64, now: i64) -> Option<i64> {
+    /// Returns for how long it is awaited without progress, unless it has caught up. The later results of a rule wait for the end of this
+    /// backlog, so they are not awaited.
+    fn patience(&self, is_result: bool, outage_until: i64, now: i64) -> Option<i64> {
         let delay = now - self.complete - self.interval.unwrap_or(0);
         let is_waiting = self.is_unanswered && self.complete <= self.refused.maxt;
         if self.has_ended && self.last == Some(self.complete) {
             None
-        } else if self.is_result {
+        } else if is_result {
             (self.last < Some(self.refused.maxt)).then_some(DROPPED_AFTER)
         } else if is_waiting || self.after_gap.is_some() || self.complete < outage_until.max(self.refused.maxt) {
             Some(DROPPED_AFTER)
@@ -206,7 +207,7 @@ impl Backlog {
     }
 
     /// Reads the progress. Returns whether samples are still outstanding.
-    fn update(&mut self, head: &Head, slots: Slots, now: i64) -> bool {
+    fn update(&mut self, head: &Head, slots: Slots, is_result: impl Fn(&str) -> bool, now: i64) -> bool {
         let Some(last_refusal) = self.last_refusal.filter(|_| !slots.is_empty() || !self.is_resumed) else {
             self.last_refusal = (!slots.is_empty()).then_some(now);
             self.active = now;
@@ -220,7 +221,8 @@ impl Backlog {
             let is_held = slots.is_empty() || series.slot.map_or(series.last.is_some(), |slot| slots.contains(slot));
             let outage_until = series.outage_until(&self.refused, last_refusal);
             has_lost_series |= !is_held;
-            let Some(patience) = series.patience(outage_until, now).filter(|_| is_held) else { return false };
+            let patience = series.patience(is_result(&series.metric), outage_until, now);
+            let Some(patience) = patience.filter(|_| is_held) else { return false };
             // A series may always be late. Beyond the outage, it makes progress only if it is later than usual, or its delay shrinks.
             let delay = now - series.complete;
             let is_within_outage = patience > IDLE_FOR || series.complete <= last_refusal;
@@ -259,8 +261,8 @@ impl Deliveries {
             return None;
         }
         let own = record::labels(key).unwrap_or_default();
-        let is_result = self.is_result(own.metric_name());
-        let followed = Followed { is_result, ..Followed::new(external.clone(), Some(slot), *times) };
+        let metric = own.metric_name().to_owned();
+        let followed = Followed { metric, ..Followed::new(external.clone(), Some(slot), *times) };
         Some((self.sender(external, own.iter()), followed))
     }
 
@@ -308,10 +310,13 @@ impl Deliveries {
         if self.backlogs.lock().is_empty() {
             return;
         }
-        for Sampled { external, key, .. } in series {
-            let sender = self.sender(external, record::labels(key).unwrap_or_default().iter());
-            let mut backlogs = self.backlogs.lock();
-            if let Some(followed) = backlogs.get_mut(&sender).and_then(|one| one.series.get_mut(&record::id(key))) {
+        let identify = |Sampled { external, key, .. }: &Sampled| {
+            (self.sender(external, record::labels(key).unwrap_or_default().iter()), record::id(key))
+        };
+        let all = Vec::from_iter(series.iter().map(identify));
+        let mut backlogs = self.backlogs.lock();
+        for (sender, id) in all {
+            if let Some(followed) = backlogs.get_mut(&sender).and_then(|backlog| backlog.series.get_mut(&id)) {
                 followed.is_unanswered = !is_answered;
             }
         }
@@ -360,7 +365,7 @@ impl Deliveries {
                 backlog.last_refusal = backlog.last_refusal.map(|_| now);
                 backlog.active = now;
             }
-            let is_outstanding = backlog.update(head, slots, now);
+            let is_outstanding = backlog.update(head, slots, |metric| self.is_result(metric), now);
             // With an entry from its beginning, the next process knows it even if this one loses its disk.
             let is_new = !std::mem::replace(&mut backlog.is_recorded, true);
             if is_new || !is_outstanding {

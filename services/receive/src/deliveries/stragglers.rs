@@ -18,7 +18,6 @@
 //! The invariant: if the scrape of a straggler arrives more than a minute late, then rules have waited for it, a replica has delivered it
 //! before, or it is reported.
 
-use super::is_rule_result;
 use super::late::StoredStraggler;
 use super::rhythm::interval_of;
 use super::scrapes::is_relabelled;
@@ -43,6 +42,9 @@ const MAX_OF_TARGET: usize = 256;
 const MAX_STRAGGLERS: usize = 100_000;
 /// Maximum number of the stragglers of a sender that are stored within a minute.
 const MAX_STORED: usize = 16;
+
+/// Returns whether a ruler writes a metric.
+type IsResult<'a> = &'a dyn Fn(&str) -> bool;
 
 /// The time of the last sample of a series in ms, and its ID.
 type Stop = (i64, SeriesId);
@@ -247,7 +249,13 @@ pub(super) struct Stragglers {
 
 impl Stragglers {
     /// Sets [`Target::behind`] for the targets whose stragglers are awaited. Returns the late backlogs, each with the time before it in ms.
-    pub(super) fn update(&mut self, targets: &mut Targets<'_>, slots: Slots, now: i64) -> Vec<(Key, i64)> {
+    pub(super) fn update(
+        &mut self,
+        targets: &mut Targets<'_>,
+        slots: Slots,
+        is_result: IsResult<'_>,
+        now: i64,
+    ) -> Vec<(Key, i64)> {
         let mut is_due = self.searched.is_none_or(|time| !(0..SEARCH_INTERVAL).contains(&(now - time)));
         let has_loaded = !std::mem::replace(&mut self.slots, slots).contains_all(slots);
         let mut late = Vec::new();
@@ -261,7 +269,7 @@ impl Stragglers {
         });
         if is_due || has_loaded {
             self.searched = Some(now);
-            self.search(targets, slots, now - if has_loaded { WATCHED_FOR } else { AWAITED_FOR }, now);
+            self.search(targets, slots, is_result, now - if has_loaded { WATCHED_FOR } else { AWAITED_FOR }, now);
         }
         for (key, sender) in &mut self.senders {
             let Some(all) = targets.get_mut(key) else { continue };
@@ -281,7 +289,7 @@ impl Stragglers {
     }
 
     /// Adds the series that have stopped after the time `since`, in ms.
-    fn search(&mut self, targets: &Targets<'_>, slots: Slots, since: i64, now: i64) {
+    fn search(&mut self, targets: &Targets<'_>, slots: Slots, is_result: IsResult<'_>, since: i64, now: i64) {
         let is_running = |target: &&Target<'_>| now - target.last() < AWAITED_FOR;
         let mut streams = BTreeMap::new();
         for (key, all) in targets {
@@ -312,7 +320,7 @@ impl Stragglers {
                 let Some((key, target)) = own.max_by_key(|(_, target)| target.series.pairs().count()) else { return };
                 let (.., stops) = found.entry(target.key()).or_insert((*key, *target, BTreeMap::<_, Vec<_>>::new()));
                 let ids = stops.entry((last, series.has_ended())).or_default();
-                if ids.len() < MAX_OF_SCRAPE && !is_rule_result(series.metric_name()) {
+                if ids.len() < MAX_OF_SCRAPE && !is_result(series.metric_name()) {
                     ids.push(series.id());
                 }
             });

@@ -8,7 +8,8 @@
 //! markers. At 12:05 they leave the lookback. The alert goes on until they resume, or until answers no longer mention the agent. An alert
 //! that has [ended too early](super::early_ends) is reopened.
 //!
-//! Receivers announce a stuck queue in the same way if rules do not wait for it. When the agent delivers its backlog, [`super::late_backlogs`] corrects the alerts.
+//! Receivers announce a stuck queue, and a sender that pauses after an outage, in the same way if rules do not wait for them.
+//! When the agent delivers its backlog, [`super::late_backlogs`] corrects the alerts.
 //!
 //! The invariant: beside a silent agent, an alert ends only if each series that it has read has a newer sample, or was ended by a running
 //! agent for another reason than a failed scrape.
@@ -263,9 +264,10 @@ impl Search<'_> {
         let overdue = seconds(self.times.maxt - OVERDUE_AFTER);
         let last_scrape = seconds(self.since + LAST_SCRAPE_WITHIN);
         // Series with their own timestamps end without stale markers too. So they must have stopped with the agent or with their target.
+        // A sender without `up` shows neither.
         let stopped = format!("timestamp({series}) < {overdue}");
-        let silent =
-            format!("{stopped} < {last_scrape} or {stopped} and on (job, instance) timestamp({up}) < {overdue}");
+        let with_target = format!("{stopped} and on (job, instance) timestamp({up}) < {overdue}");
+        let silent = format!("{stopped} < {last_scrape} or {with_target} or {stopped} unless on () {up}");
         let last_success =
             format!("max by (job, instance) (max_over_time(timestamp({up} == 1)[{lookback}ms:15s]) and {up} == 0)");
         let ended = format!("present_over_time({series}[{lookback}ms]) unless timestamp({series}) >= {overdue}");

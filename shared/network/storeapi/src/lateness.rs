@@ -29,7 +29,7 @@ const VISIBLE_WITHIN: i64 = 4_000;
 /// A name that only a selector for all metrics matches.
 const UNUSED_METRIC: &str = "?";
 
-/// A sender that is steady or has a backlog. Times are in Unix ms.
+/// A sender that is steady, has a backlog, or has paused. Times are in Unix ms.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Sender {
@@ -56,6 +56,9 @@ struct Sender {
     /// See [`SenderInfo::last_silence`].
     #[serde(skip)]
     last_silence: Option<i64>,
+    /// See [`SenderInfo::has_paused`].
+    #[serde(skip)]
+    has_paused: bool,
     /// The start of the current minute, and the shortest ages of its last scrape in the last three minutes. The current one is the last.
     #[serde(skip)]
     ages: Option<(i64, [i64; 3])>,
@@ -95,6 +98,7 @@ impl Sender {
         self.awaited_gaps = announced.iter().flat_map(|info| &info.awaited_gaps).copied().collect();
         self.unanswered_since = announced.iter().filter_map(|info| info.unanswered_since).min();
         self.last_silence = announced.iter().filter_map(|info| info.last_silence).max();
+        self.has_paused = announced.iter().any(|info| info.has_paused());
         let last_scrape = announced.iter().filter_map(|info| info.last_scrape).max();
         let last_end = announced.iter().filter_map(|info| info.last_end).max();
         let interval = announced.iter().map(|info| info.interval).filter(|interval| *interval > 0).min();
@@ -195,7 +199,7 @@ impl Sender {
     fn backlog(&self, gone: Option<i64>) -> Option<Outstanding> {
         let arrived = self.backlog_after.filter(|arrived| Some(*arrived) > gone)?;
         let mut problem = format!("it has a backlog, which it has delivered up to {}", rfc3339_seconds(arrived));
-        if self.unanswered_since.is_some() {
+        if self.unanswered_since.is_some() && !self.has_paused {
             problem += "; one of its agents is silent, so check that the others reach all targets of that agent";
         }
         Some(Outstanding { arrived, until: i64::MAX, problem })
@@ -219,9 +223,17 @@ impl Sender {
         // Another agent may have fallen silent since that time.
         let later = gone.filter(|gone| self.last_silence > Some(*gone)).map(|gone| gone + 1);
         let arrived = self.unanswered_since.into_iter().chain(later).chain(gaps).find(|time| Some(*time) > gone)?;
-        let problem = "one of its agents is silent, has a stuck queue, or has dropped series without stale markers; \
-                       samples that only this one has are missing"
-            .to_owned();
+        let problem = match self.has_paused {
+            true => {
+                "some of its series have not gone on since receivers could not accept samples; \
+                     if their jobs have ended, declare the sender gone"
+            }
+            false => {
+                "one of its agents is silent, has a stuck queue, or has dropped series without stale markers; \
+                      samples that only this one has are missing"
+            }
+        };
+        let problem = problem.to_owned();
         self.behind(gone, now).is_none().then_some(Outstanding { arrived, until: i64::MAX, problem })
     }
 
@@ -257,7 +269,7 @@ pub enum Lateness {
     AwaitedGap,
 }
 
-/// The senders that are steady or have a backlog, by their names. Times are in Unix ms.
+/// The senders that are steady, have a backlog, or have paused, by their names. Times are in Unix ms.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Senders(BTreeMap<String, Sender>);
@@ -276,7 +288,8 @@ impl Senders {
         for info in current {
             announced.entry(&info.name).or_default().push(info);
             let is_recent = info.last_scrape.is_some_and(|last| now.saturating_sub(last) < EXPECTED_FOR);
-            if (info.is_steady && is_recent || info.backlog_after.is_some()) && !self.0.contains_key(&info.name) {
+            let is_expected = info.is_steady && is_recent || info.backlog_after.is_some() || info.has_paused();
+            if is_expected && !self.0.contains_key(&info.name) {
                 self.0.insert(info.name.clone(), Sender { labels: info.labels.clone(), ..Sender::default() });
             }
         }
@@ -297,7 +310,7 @@ impl Senders {
                 let last_scrape = rfc3339_seconds(last);
                 tracing::warn!(name, labels = %sender.labels, last_scrape, "a silent sender is no longer expected");
             }
-            sender.progress().is_some() || sender.returning.is_some()
+            sender.progress().is_some() || sender.returning.is_some() || sender.has_paused
         });
     }
 

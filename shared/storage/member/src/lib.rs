@@ -7,6 +7,7 @@ mod volume;
 
 pub use abandoned::AbandonedList;
 pub use late_senders::{Announcements, WithLateSenders};
+pub use state::RENEWED_WITHIN;
 pub use volume::wal::{mark_read as mark_log_read, unread as unread_log};
 pub use volume::way_back::leave_for_thanos;
 
@@ -123,7 +124,8 @@ pub struct Membership {
     pub inherited: Inheritance,
     /// The data that were declared gone, which it keeps for the query services.
     pub abandoned: AbandonedList,
-    /// The time from the last sign of a running receiver in the bucket to the start of this one. It is set before this one has slots.
+    /// The time from the last sign of a running receiver in the bucket to the start of this one. It is set before this one has slots,
+    /// unless the bucket fails at that moment.
     pub downtime: Arc<OnceLock<TimeRange>>,
 }
 
@@ -275,16 +277,14 @@ pub async fn join(
     let replaces_thanos = membership.inherited.is_some();
     let readiness = process.readiness.clone();
     process.tasks.spawn("journal", move |stop| async move {
-        let mut state = state::StateWriter::new(&member, &bucket, state);
+        let mut state = state::StateWriter::new(&member, &bucket, state, &downtime);
         let is_last = || others.siblings().iter().all(|sibling| sibling.shards.is_leaving);
         let run = async {
             keep_opening(&member).await;
             // Query services recognise pushed series by this prefix.
             slots.set_group(format!("journal-{}", id.get().map_or("", String::as_str)));
             tracing::info!(name = slots.info().member, journal = id.get(), "joining the journal");
-            if let Some(times) = state.begin(slots.info().group).await {
-                downtime.get_or_init(|| times);
-            }
+            state.begin(slots.info().group).await;
             joined.send_replace(true);
             tokio::select! {
                 () = member.run(slots.held(), |loaded| slots.has_loaded(loaded)) => {}

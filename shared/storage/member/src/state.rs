@@ -7,18 +7,21 @@ use anyhow::Context;
 use farview_block::flushed::{COVERED, JournalState};
 use farview_journal::Journal;
 use farview_model::{Slots, TimeRange};
-use farview_objstore::Bucket;
+use farview_objstore::{Bucket, BucketError};
 use farview_shards::Shards;
 use farview_storeapi::Role;
+use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval at which the state is renewed, in ms.
 const RENEW_AFTER: i64 = 30_000;
+/// Maximum time between two signs of a running receiver in the bucket, in ms.
+pub const RENEWED_WITHIN: i64 = RENEW_AFTER + 10_000;
 const RETRY_DELAY: Duration = Duration::from_secs(10);
-/// Maximum time for which a starting member waits for the first read, and for the first write.
-const FIRST_WAIT: Duration = Duration::from_secs(3);
+/// Maximum time for which a starting member waits for the first read and the first write.
+const FIRST_WAIT: Duration = Duration::from_secs(6);
 /// Maximum time for which a ruler waits for the states of the journals.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -67,29 +70,45 @@ pub(crate) struct StateWriter<'a> {
     renewed_at: i64,
     /// Whether senders may add samples.
     takes_writes: bool,
+    /// See [`crate::Membership::downtime`].
+    downtime: &'a OnceLock<TimeRange>,
+    /// The start of a receiver that has not read the stored state yet, in Unix ms.
+    unread_since: Option<i64>,
 }
 
 impl<'a> StateWriter<'a> {
     /// `state` has the component and the labels of the member.
-    pub(crate) fn new(journal: &'a Journal, bucket: &'a Bucket, state: JournalState) -> Self {
+    pub(crate) fn new(
+        journal: &'a Journal,
+        bucket: &'a Bucket,
+        state: JournalState,
+        downtime: &'a OnceLock<TimeRange>,
+    ) -> Self {
         let takes_writes = Role::of(&state.component) == Role::Receive;
-        Self { journal, bucket, state, written: None, renewed_at: 0, takes_writes }
+        Self { journal, bucket, state, written: None, renewed_at: 0, takes_writes, downtime, unread_since: None }
     }
 
-    /// Writes the state that covers the first samples. For a receiver, returns the time since the last member has run.
-    pub(crate) async fn begin(&mut self, group: String) -> Option<TimeRange> {
+    /// Writes the state that covers the first samples.
+    pub(crate) async fn begin(&mut self, group: String) {
         self.state.group = group;
         self.renewed_at = self.bucket.now();
-        if !self.takes_writes {
-            return None;
+        if self.takes_writes {
+            self.unread_since = Some(self.renewed_at);
+            let _ = timeout(FIRST_WAIT, self.update()).await;
         }
+    }
+
+    /// Reads since when no receiver has run, unless that is known. A write before that would erase this time.
+    async fn read_downtime(&mut self) -> Result<(), BucketError> {
+        let Some(started) = self.unread_since else { return Ok(()) };
+        let last_run = self.state.read_stored(self.bucket).await?.map_or(0, |stored| stored.running_at.min(started));
         // The next member needs that time too if this one stops before it is ready.
-        match timeout(FIRST_WAIT, self.state.read_stored(self.bucket)).await {
-            Ok(Ok(stored)) => self.state.running_at = stored.map_or(0, |stored| stored.running_at.min(self.renewed_at)),
-            error => tracing::warn!(?error, "cannot read since when no receiver has run"),
+        self.state.running_at = self.state.running_at.max(last_run);
+        self.unread_since = None;
+        if last_run > 0 {
+            self.downtime.get_or_init(|| TimeRange::new(last_run, started));
         }
-        let _ = timeout(FIRST_WAIT, self.update()).await;
-        Some(TimeRange::new(self.state.running_at, self.renewed_at)).filter(|times| times.mint > 0)
+        Ok(())
     }
 
     /// Does not return. A member that is not ready may have left DNS, so it does not count as running. Nor does a receiver that
@@ -127,6 +146,10 @@ impl<'a> StateWriter<'a> {
 
     /// Writes the state if it has changed. Returns false if that fails.
     async fn update(&mut self) -> bool {
+        if let Err(error) = self.read_downtime().await {
+            tracing::warn!(%error, "cannot read since when no receiver has run, retrying");
+            return false;
+        }
         let times = self.unflushed();
         self.state.is_flushed = times.is_empty();
         if !times.is_empty() {

@@ -1,6 +1,7 @@
 //! Tests the backlogs of refused requests.
 
 use super::*;
+use farview_storeapi::corrections;
 
 #[test]
 fn a_backlog_lasts_until_the_sender_has_caught_up_or_has_given_up() {
@@ -76,8 +77,17 @@ impl Refused {
         self.deliveries.note_accepted(&[self.request(metric, seconds)], arrived * 1_000);
     }
 
+    fn info(&self, second: i64) -> Option<SenderInfo> {
+        self.deliveries.round(&self.head, Slots::ALL, second * 1_000);
+        self.deliveries.announced(Slots::ALL).unwrap().into_iter().find(|info| info.name != SenderInfo::RESULTS)
+    }
+
     fn arrived(&self, second: i64) -> Option<i64> {
-        Some((announced(&self.deliveries, &self.head, second * 1_000)?.backlog_after? + 1) / 1_000)
+        Some((self.info(second)?.backlog_after? + 1) / 1_000)
+    }
+
+    fn paused(&self, second: i64) -> Option<i64> {
+        Some(self.info(second).filter(SenderInfo::has_paused)?.unanswered_since? / 1_000)
     }
 }
 
@@ -163,10 +173,85 @@ fn the_accepted_series_of_a_request_replace_its_rejected_ones() {
 
 #[test]
 fn the_results_of_rules_are_awaited_only_up_to_their_refused_samples() {
-    let sender = Refused::new(&["job:errors:sum"], [101, 200]);
-    assert_eq!(sender.arrived(201), Some(100));
-    sender.send("job:errors:sum", 100..=100);
-    assert_eq!(sender.arrived(202), None);
+    for (metric, expected) in [("job:errors:sum", None), ("vllm:num_requests_waiting", Some(100))] {
+        let sender = Refused::new(&[metric], [101, 200]);
+        name_result(&sender.head, "job:errors:sum");
+        assert_eq!(sender.arrived(201), Some(100));
+        sender.send(metric, 100..=100);
+        assert_eq!(sender.arrived(202), expected, "{metric}");
+    }
+}
+
+/// Adds the series in which a ruler names a metric that it records.
+fn name_result(head: &Head, metric: &str) {
+    let mark = Labels::from_pairs([(METRIC_NAME, corrections::PROGRESS), (corrections::METRIC_LABEL, metric)]);
+    add_labels(head, "", &mark, minutes(0..=30), 0.0);
+}
+
+#[test]
+fn only_a_ruler_is_not_expected_to_repeat_a_request() {
+    let sender = Refused::new(&[], [0; 2]);
+    name_result(&sender.head, "job:errors:sum");
+    sender.arrived(100);
+    let is_of_ruler = |metric| sender.deliveries.are_results(&[sender.send(metric, 0..=0)]);
+    assert_eq!(["job:errors:sum", "ALERTS", "vllm:num_requests_waiting"].map(is_of_ruler), [true, true, false]);
+}
+
+#[test]
+fn series_that_do_not_go_on_after_an_outage_are_a_pause_for_an_hour() {
+    for resumed in [None, Some(1_000)] {
+        let sender = Refused::new(&["errors"], [101, 200]);
+        assert_eq!([200, 319].map(|second| sender.paused(second)), [None; 2]);
+        assert_eq!([320, 900].map(|second| sender.paused(second)), [Some(90); 2]);
+        resumed.into_iter().for_each(|second| sender.deliver("errors", second..=second, second));
+        assert_eq!(sender.paused(3_900), resumed.is_none().then_some(90));
+        assert_eq!(sender.paused(3_920), None);
+    }
+}
+
+#[tokio::test]
+async fn a_pause_outlasts_a_restart_and_the_flush_of_its_series() {
+    let sender = Refused::new(&["errors"], [101, 200]);
+    assert_eq!([200, 320].map(|second| sender.paused(second)), [None, Some(90)]);
+    let sender = Refused { deliveries: restart(sender.deliveries, 400_000).await, ..sender };
+    assert_eq!(sender.paused(400), Some(90));
+    let sender = Refused { head: Head::new(0), ..sender };
+    assert_eq!(sender.paused(500), Some(90));
+    sender.send("errors", 510..=510);
+    assert_eq!(sender.paused(510), None);
+}
+
+#[test]
+fn a_series_that_was_not_followed_is_a_pause_unless_the_outage_was_short_or_it_had_ended() {
+    for (end, last, expected) in [(200, 90, Some(90)), (130, 90, None), (200, 10, None)] {
+        let sender = Refused::new(&["fast"], [101, end]);
+        sender.send("slow", 0..=last);
+        add(&sender.head, "ended", [90_000], f64::from_bits(STALE_NAN_BITS));
+        for second in [end, 300] {
+            sender.send("fast", 100..=second);
+            assert_eq!(sender.arrived(second), None);
+        }
+        assert_eq!(sender.paused(300), expected, "{end} {last}");
+    }
+}
+
+#[test]
+fn beside_a_steady_agent_only_the_series_of_other_sources_are_a_pause() {
+    for (job, is_paused) in [("node", false), ("sdk", true)] {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        let send = |metric: &str, job: &str, last: i64| {
+            add_labels(&head, "", &Labels::from_pairs([(METRIC_NAME, metric), ("job", job)]), minutes(0..=last), 1.0)
+        };
+        send("errors", job, 20);
+        let refused = [Sampled { times: TimeRange::new(21 * MINUTE, 21 * MINUTE), ..send("up", "node", 20) }];
+        [21, 25].into_iter().for_each(|minute| deliveries.note_backlog(&refused, Slots::ALL, minute * MINUTE));
+        let has_paused = |minute: i64| {
+            send("up", "node", minute);
+            announced(&deliveries, &head, minute * MINUTE).unwrap().has_paused()
+        };
+        assert_eq!((25..40).map(has_paused).collect::<Vec<_>>().pop(), Some(is_paused), "{job}");
+    }
 }
 
 #[test]
@@ -275,6 +360,15 @@ async fn senders_have_a_backlog_after_a_time_without_receivers() {
 }
 
 #[tokio::test]
+async fn a_time_without_receivers_counts_also_if_it_is_known_late() {
+    let sender = Refused { head: Head::new(0), deliveries: restart(deliveries(), 0).await };
+    sender.send("vllm:errors", 0..=90);
+    assert_eq!(sender.arrived(400), None);
+    sender.deliveries.downtime.get_or_init(|| TimeRange::new(100_000, 400_000));
+    assert!(sender.arrived(410).is_some());
+}
+
+#[tokio::test]
 async fn after_a_time_without_receivers_a_steady_sender_does_not_get_the_series_of_the_others() {
     let head = Head::new(0);
     let deliveries = restart(deliveries(), 0).await;
@@ -342,9 +436,15 @@ fn a_sender_that_has_got_no_answer_has_a_backlog_until_it_repeats_its_request_or
 
 #[test]
 fn beside_a_steady_agent_only_the_old_samples_of_other_sources_are_late() {
-    let cases = [("up", "node", false), ("job:errors:sum", "sdk", false), ("errors", "sdk", true)];
+    let cases = [
+        ("up", "node", false),
+        ("job:errors:sum", "sdk", false),
+        ("errors", "sdk", true),
+        ("vllm:errors", "sdk", true),
+    ];
     for (metric, job, is_late) in cases {
         let head = Head::new(0);
+        name_result(&head, "job:errors:sum");
         let deliveries = deliveries();
         let times = TimeRange::new(21 * MINUTE, 21 * MINUTE);
         let send = |metric: &str, job: &str, times: Vec<i64>| {

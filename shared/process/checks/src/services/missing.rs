@@ -17,6 +17,9 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
                 format!("the data of {}", labels(&missing.labels))
             };
             let (severity, consequence) = match missing.replica_answers {
+                true if missing.component == "sender" => {
+                    (Warning, format!("Answers may lack a part of {data}, and say so. Alerts on that part do not end."))
+                }
                 true => (Warning, format!("A replica has {data}. If it fails too, they are missing.")),
                 false => {
                     (Critical, format!("Answers lack {data}, and say so. Requests that accept no partial answer fail."))

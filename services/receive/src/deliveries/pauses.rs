@@ -1,0 +1,145 @@
+//! Finds the series that have not gone on after an outage, when rules no longer wait for their sender.
+//!
+//! A sender without `up` that pauses looks like a job that has ended. A long wait would stop rules for each such job. So these series count
+//! like those of a [silent agent](super::stopped): answers have an info, and rules keep the alerts on them.
+//!
+//! For example, the bucket fails from 12:00 to 12:10, and an SDK repeats its refused request only at 12:30. Rules go on at 12:12. Its alerts
+//! keep firing until 12:30. Its samples are then a [late backlog](super::late).
+//!
+//! The invariant: a series that has stopped in an [outage](super::past_outages) of over a minute is announced until it goes on, for at most an
+//! hour after the wait. The series of steady agents are an exception, because their scrapes show what is missing.
+
+use super::targets::{Key, Targets};
+use super::times::{MIN_PAUSE, QUEUE_SPREAD, SEARCH_INTERVAL};
+use super::{Deliveries, MAX_FOLLOWED, MAX_SENDERS};
+use farview_head::record::SeriesId;
+use farview_head::{Head, Stream};
+use farview_model::time::rfc3339_seconds;
+use farview_model::{Labels, Slots, TimeRange};
+use farview_storeapi::SenderInfo;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+/// Time after an outage for which its series are announced, in ms.
+const ANNOUNCED_FOR: i64 = 3_600_000;
+/// Time without a sample after which a series has stopped, in ms. SDKs send once a minute by default.
+const STOPPED_AFTER: i64 = MIN_PAUSE + QUEUE_SPREAD;
+
+/// The time of the last sample of a series in ms, its ID, and its external labels.
+type Stop = (i64, SeriesId, Labels);
+
+/// The recent outages, each with the labels of its sender. These are empty for an outage of all senders.
+type Outages = BTreeMap<Labels, Vec<TimeRange>>;
+
+/// The result of the last search.
+#[derive(Default)]
+pub(super) struct Pauses {
+    /// For each sender, the series that have stopped first.
+    stops: BTreeMap<Labels, BTreeSet<Stop>>,
+    outages: Outages,
+    slots: Slots,
+    /// The time of the search, in ms.
+    time: i64,
+}
+
+fn is_in(outages: &Outages, sender: &Labels, time: i64) -> bool {
+    [sender, &Labels::empty()].into_iter().filter_map(|key| outages.get(key)).flatten().any(|one| one.contains(time))
+}
+
+impl Deliveries {
+    /// Returns the senders with such series in `slots`, each with the times of their last samples. `now` is in ms.
+    pub(super) fn follow_pauses(
+        &self,
+        head: &Head,
+        slots: Slots,
+        (senders, targets): (&BTreeMap<Key, SenderInfo>, &Targets<'_>),
+        now: i64,
+    ) -> Vec<(Labels, TimeRange)> {
+        let outages = self.recent_outages(now);
+        let mut pauses = self.pauses.lock();
+        let last_stop = outages.values().flatten().map(|times| times.maxt).max().unwrap_or(i64::MIN);
+        let may_change = !pauses.stops.is_empty() || last_stop > pauses.time - STOPPED_AFTER;
+        let is_due = may_change && !(0..SEARCH_INTERVAL).contains(&(now - pauses.time));
+        if is_due || outages != pauses.outages || slots != pauses.slots {
+            let mut stops = BTreeMap::new();
+            for stream in head.streams() {
+                let steady = senders.iter().filter(|(_, info)| info.is_steady).flat_map(|(key, _)| &targets[key]);
+                let own = steady.filter(|target| target.stream.external() == stream.external());
+                let scraped = HashSet::from_iter(own.map(|target| [target.job(), target.instance()]));
+                self.add_stops(&mut stops, (&stream, slots), &scraped, &outages, now);
+            }
+            // After a long outage, the series leave the memory as soon as the bucket has returned.
+            let has_left =
+                |(_, id, external): &Stop| head.stream(external).and_then(|one| one.last_sample(id)).is_none();
+            for (sender, earlier) in pauses.stops.iter().filter(|_| slots == pauses.slots) {
+                let (kept, expired): (Vec<_>, Vec<_>) =
+                    earlier.iter().partition(|stop| is_in(&outages, sender, stop.0));
+                for stop in kept.into_iter().filter(|stop| has_left(stop)) {
+                    add(stops.entry(sender.clone()).or_default(), stop.clone());
+                }
+                if let Some((last, ..)) = expired.first() {
+                    let last_sample = rfc3339_seconds(*last);
+                    tracing::warn!(%sender, last_sample, "series that have stopped in an outage are no longer expected");
+                }
+            }
+            *pauses = Pauses { stops, outages, slots, time: now };
+        }
+        let times = |all: &BTreeSet<Stop>| Some(TimeRange::new(all.first()?.0, all.last()?.0));
+        pauses.stops.iter().filter_map(|(sender, all)| Some((sender.clone(), times(all)?))).collect()
+    }
+
+    /// Returns the times that the last sample of such a series can have.
+    fn recent_outages(&self, now: i64) -> Outages {
+        let mut all = Outages::new();
+        let backlogs = self.backlogs.lock();
+        for (sender, outage) in self.late.outages_after(now - ANNOUNCED_FOR) {
+            let (after, until) = outage.around;
+            let is_awaited = outage.is_awaited() && backlogs.contains_key(&sender);
+            let ended = if is_awaited { now } else { outage.ended.max(until) };
+            if ended.saturating_sub(after) > MIN_PAUSE && now.saturating_sub(ended) < ANNOUNCED_FOR {
+                let last = if is_awaited { i64::MAX } else { ended };
+                all.entry(sender).or_default().push(TimeRange::new(after.saturating_sub(STOPPED_AFTER), last));
+            }
+        }
+        all
+    }
+
+    /// Adds the series of a stream that have stopped in an outage. `scraped` has the `job` and `instance` of its steady targets.
+    fn add_stops(
+        &self,
+        stops: &mut BTreeMap<Labels, BTreeSet<Stop>>,
+        (stream, slots): (&Stream, Slots),
+        scraped: &HashSet<[&str; 2]>,
+        outages: &Outages,
+        now: i64,
+    ) {
+        let external = stream.external();
+        let is_of_agent = !scraped.is_empty() && self.has_replica_label(external);
+        let Some(times) = outages.values().flatten().copied().reduce(TimeRange::union).filter(|_| !is_of_agent) else {
+            return;
+        };
+        let is_result = self.results();
+        stream.each_stopped(times.intersect(TimeRange::new(i64::MIN, now - STOPPED_AFTER)), slots, |series| {
+            let target = ["job", "instance"].map(|name| series.get(name).unwrap_or_default());
+            // A ruler shows its own silence.
+            let is_of_ruler = |metric: &str| is_result(metric) || metric.starts_with("farview_rule_");
+            if series.has_ended() || scraped.contains(&target) || is_of_ruler(series.metric_name()) {
+                return;
+            }
+            let sender = self.sender(external, series.pairs());
+            let last = series.range().maxt;
+            if is_in(outages, &sender, last) && (stops.len() < MAX_SENDERS || stops.contains_key(&sender)) {
+                add(stops.entry(sender).or_default(), (last, series.id(), external.clone()));
+            }
+        });
+    }
+}
+
+/// Keeps the first stops, and the last one.
+fn add(all: &mut BTreeSet<Stop>, stop: Stop) {
+    all.insert(stop);
+    if all.len() > MAX_FOLLOWED {
+        let last = all.pop_last();
+        all.pop_last();
+        all.extend(last);
+    }
+}
