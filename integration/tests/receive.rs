@@ -553,6 +553,15 @@ async fn a_sender_has_a_backlog_while_its_request_is_held_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sender_has_a_backlog_after_a_time_without_receivers_although_all_disks_are_lost() {
+    start_after_downtime(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_time_without_receivers_is_noticed_although_the_first_read_of_it_fails() {
+    start_after_downtime(true).await;
+}
+
+async fn start_after_downtime(first_read_fails: bool) {
     let dir = tempfile::tempdir().unwrap();
     let server = s3(dir.path()).await;
     let disk = dir.path().join("disk");
@@ -570,9 +579,17 @@ async fn a_sender_has_a_backlog_after_a_time_without_receivers_although_all_disk
     }
     std::fs::remove_dir_all(&disk).unwrap();
     std::fs::create_dir(&disk).unwrap();
+    server.inject(move |method, path| {
+        (first_read_fails && method == "GET" && path.contains("flushed/")).then_some(Fault::Refuse(403, None))
+    });
     all.restart().unwrap();
-    all.ready().await.unwrap();
     let has_backlog = |answer: &Answer| answer.warnings().iter().any(|text| text.contains("it has a backlog"));
+    if first_read_fails {
+        farview_testkit::until("the read fails", async || all.log().contains("cannot read since when")).await;
+        server.heal();
+        all.until(COUNT, &[], "the backlog", has_backlog).await.unwrap();
+    }
+    all.ready().await.unwrap();
     let answer = all.until(COUNT, &[], "the samples", |answer| count(answer) == SERIES).await.unwrap();
     assert!(has_backlog(&answer), "{answer:?}");
     for step in 0..=12 {

@@ -178,9 +178,13 @@ pub(crate) async fn push_zeros(url: &str, names: &[(&str, &str)], timestamps: Ve
 }
 
 pub(super) async fn push(url: &str, series: &[Series]) {
+    try_push(url, series).await.error_for_status().unwrap();
+}
+
+pub(super) async fn try_push(url: &str, series: &[Series]) -> reqwest::Response {
     let request = farview_integration::process::http().post(format!("{url}/api/v1/receive"));
     let request = request.header("Content-Encoding", "snappy").header("Content-Type", "application/x-protobuf");
-    request.body(Request::new(series).body).send().await.unwrap().error_for_status().unwrap();
+    request.body(Request::new(series).body).send().await.unwrap()
 }
 
 /// Returns the times of scrapes every 5 seconds.
@@ -475,6 +479,33 @@ async fn an_incident_is_found_although_its_backlog_arrives_in_parts_beside_anoth
     push_zeros(&url, &senders[1..], scrapes(outage, now() + 480_000)).await;
     let alert = arrival(&inbox, "Incident", 0, |alert| alert.labels["cluster"] == "west").await;
     assert!((160_000..161_000).contains(&(alert.starts_at - outage)), "{alert:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_incident_is_sent_although_it_begins_in_the_gap_of_another_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = silent_cluster(dir).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = format!(
+        "groups: [{{name: a, rules: [{{alert: Incident, expr: 'last_over_time(flag[6s]) == 0'}}, {}]}}]",
+        tick()
+    );
+    let _ruler = ruler_over(&all, dir, &rules, &inbox).await;
+    next_tick(&inbox).await;
+    let began = now() / 5_000 * 5_000 + 5_000;
+    let silence = began + 40_000;
+    push_zeros(&url, &[("up", "east")], scrapes(began - 1_200_000, silence)).await;
+    for time in [silence, silence + 30_000] {
+        arrival(&inbox, "Tick", time, |alert| alert.starts_at > time).await;
+    }
+
+    // No receiver knows that the first of these samples are late. The incident ends while both clusters are missing.
+    push_zeros(&url, &[("flag", "east")], scrapes(began, silence + 20_000)).await;
+    let backlog = scrapes(began - 600_000, began + 480_000);
+    push_zeros(&url, &[("search_health", "logs"), ("up", "east"), ("up", "west")], backlog).await;
+    let alert = arrival(&inbox, "Incident", 0, |_| true).await;
+    assert!(alert.is_firing(), "{alert:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,6 @@
 //! Tests which alerts end while one agent of a sender is silent.
 
-use super::bucket::{empty_bucket, push, s3_arguments, scrapes};
+use super::bucket::{empty_bucket, push, s3_arguments, scrapes, try_push};
 use super::{addresses, arrival, now, rule_arguments, start};
 use farview_integration::alerts::{Inbox, Received, start_alertmanager};
 use farview_integration::process::{Answer, http};
@@ -116,6 +116,44 @@ async fn an_alert_on_a_stuck_queue_goes_on_although_rules_do_not_wait_for_it() {
     let after = arrival(&inbox, "Hot", 0, is_end).await.arrived;
     let alert = arrival(&inbox, "Hot", after, |alert: &Received| alert.labels["instance"] == "stuck").await;
     assert!(alert.is_firing() && alert.annotations["missing_data"].to_string().contains("west"), "{alert:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_goes_on_while_a_sender_without_up_pauses_after_an_outage() {
+    const RULES: &str =
+        "groups: [{name: a, query_offset: 2m, rules: [{alert: Hot, expr: 'last_over_time(vllm:hot[10s]) > 0'}]}]";
+    let dir = tempfile::tempdir().unwrap();
+    let server = empty_bucket(dir.path()).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let mut flags = rule_arguments(dir.path(), RULES, &inbox);
+    flags.push(format!("--objstore.config={}", server.yaml("bucket")));
+    flags.extend(["--no-farview.compaction", "--farview.journal-timeout=1s"].map(str::to_owned));
+    let (all, url) = crate::receive::start_all(dir.path(), &Vec::from_iter(flags.iter().map(String::as_str))).await;
+    // The last sample of `paused` leaves the range in 45 seconds.
+    let end = now() / 5_000 * 5_000 - 85_000;
+    let outage = end - 240_000;
+    let hot = |instance, from, until, value: f64| {
+        series("", "vllm:hot", instance, scrapes(from, until).into_iter().map(|time| (time, value)))
+    };
+    let before = |instance, last| hot(instance, outage - 60_000, last, 1.0);
+    push(&url, &[before("running", outage), before("ended", outage), before("paused", end)]).await;
+    arrival(&inbox, "Hot", 0, |alert| alert.labels["instance"] == "paused").await;
+    server.inject(|method, _| (method == "PUT").then_some(Fault::Refuse(403, None)));
+    assert_eq!(try_push(&url, &[hot("running", outage + 5_000, outage + 5_000, 1.0)]).await.status(), 503);
+    server.heal();
+    let rest = [hot("running", outage + 5_000, end + 10_000, 1.0), hot("running", end + 15_000, end + 540_000, 0.0)];
+    farview_testkit::until("the backlog is accepted", async || try_push(&url, &rest).await.status().is_success()).await;
+
+    let after = arrival(&inbox, "Hot", 0, |alert| alert.labels["instance"] == "running" && !alert.is_firing()).await;
+    let is_paused = |alert: &Received| alert.labels["instance"] == "paused";
+    let alert = arrival(&inbox, "Hot", after.arrived, is_paused).await;
+    assert!(alert.annotations["missing_data"].to_string().contains("west"), "{alert:?}");
+    assert!(inbox.named("Hot").iter().filter(|alert| is_paused(alert)).all(Received::is_firing));
+    let answer = all.query("vllm:hot", &[]).await.unwrap();
+    assert!(answer.warnings().is_empty() && format!("{answer:?}").contains("have not gone on"), "{answer:?}");
+
+    push(&url, &[hot("paused", end + 5_000, end + 540_000, 0.0)]).await;
+    arrival(&inbox, "Hot", 0, |alert| is_paused(alert) && !alert.is_firing()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
