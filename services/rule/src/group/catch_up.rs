@@ -234,13 +234,12 @@ impl RuleRun {
             Some(known) => !alert.resolved && was_brief(known),
             None => !self.sent.covers(alert),
         };
-        alerts.retain(|alert| {
-            changed_at(alert) == time
-                && unseen.affects(&alert.labels)
-                && !affected.affects(&alert.labels)
-                && is_new(alert)
-        });
-        self.sent.add_late(&alerts);
+        alerts.retain(|alert| changed_at(alert) == time && is_new(alert));
+        let is_due = |alert: &Notification| unseen.affects(&alert.labels) && !affected.affects(&alert.labels);
+        let (alerts, others): (Vec<_>, Vec<_>) = alerts.into_iter().partition(is_due);
+        self.sent.withhold(others);
+        let starts = self.sent.add_late(&alerts);
+        self.send(scope, starts);
         self.send(scope, alerts);
     }
 

@@ -17,6 +17,7 @@
 use super::scope::{Scope, Shared};
 use crate::book::{LOOKBACK, RuleEntry, reachable};
 use crate::client::{Query, seconds, selector_text};
+use crate::clock::now;
 use farview_model::rules::AlertState;
 use farview_model::{Labels, Matcher, TimeRange};
 use farview_rules::{ALERTS, AffectedResults, Alert, Pattern, RuleState, Strategy};
@@ -82,6 +83,7 @@ pub(super) async fn keep(
     };
     // With a long offset, the next scrapes have arrived. They show that a series has stopped before it is overdue, and so before its rate falls.
     let looks_ahead = |alert: &Alert| has_range && offset >= NOTICED_WITHIN && t - first_end(alert) <= OVERDUE_AFTER;
+    let previous = scope.group().schedule.previous(t);
     let senders = scope.shared.client.silent_agents.senders();
     for ((sender, since), is_ahead) in
         senders.iter().flat_map(|sender| [(sender.clone(), false), (sender.clone(), true)])
@@ -90,9 +92,18 @@ pub(super) async fn keep(
         let times =
             |alert: &Alert| TimeRange::new((alert.active_at - offset).max(since) - LOOKBACK, first_end(alert) - offset);
         let of_sender = rules.results_of(&sender.labels, &sender);
-        let alerts = Vec::from_iter(doubtful.iter_mut().filter(|alert| {
+        let mut alerts = Vec::from_iter(doubtful.iter_mut().filter(|alert| {
             of_sender.matches(&alert.labels) && looks_ahead(alert) == is_ahead && !times(alert).is_empty()
         }));
+        // The results of past times are read together. A search for each of them would be slow, and could find a backlog that they lack.
+        let is_past = now() - t > NOTICED_WITHIN;
+        alerts.retain_mut(|alert| match &mut alert.unanswered {
+            Some((_, kept)) if is_past && kept.maxt == previous && !active.contains(&alert.labels) => {
+                kept.maxt = t;
+                false
+            }
+            _ => true,
+        });
         let Some(from) = alerts.iter().map(|alert| times(alert).mint).min() else { continue };
         let is_common = |name: &str| alerts.iter().all(|alert| alert.labels.get(name) == alerts[0].labels.get(name));
         // An alert can have other labels from an earlier version of its rule.
