@@ -150,7 +150,7 @@ async fn an_alert_goes_on_while_a_sender_without_up_pauses_after_an_outage() {
     assert!(alert.annotations["missing_data"].to_string().contains("west"), "{alert:?}");
     assert!(inbox.named("Hot").iter().filter(|alert| is_paused(alert)).all(Received::is_firing));
     let answer = all.query("vllm:hot", &[]).await.unwrap();
-    assert!(answer.warnings().is_empty() && format!("{answer:?}").contains("have not gone on"), "{answer:?}");
+    assert!(answer.warnings().is_empty() && format!("{answer:?}").contains("have not arrived after"), "{answer:?}");
 
     push(&url, &[hot("paused", end + 5_000, end + 540_000, 0.0)]).await;
     arrival(&inbox, "Hot", 0, |alert| is_paused(alert) && !alert.is_firing()).await;

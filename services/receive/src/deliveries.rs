@@ -57,7 +57,7 @@ use origins::Origins;
 use outage::{Interrupted, LastSamples, Outage};
 use parking_lot::Mutex;
 use past_outages::OldSamples;
-use pauses::Pauses;
+use pauses::{Pause, Pauses};
 use refusals::Backlog;
 use silences::Silence;
 use std::collections::{BTreeMap, BTreeSet};
@@ -308,13 +308,12 @@ impl Deliveries {
             info.is_backlog_new = false;
             info.backlog_after = Some(backlog.arrived_until.min(info.backlog_after.unwrap_or(i64::MAX)));
         }
-        for (labels, stops) in paused {
+        for (labels, Pause { missing, last_stop }) in paused {
             let info =
                 senders.entry((labels, String::new())).or_insert_with_key(|key| named(key, SenderInfo::default()));
             if info.backlog_after.is_none() {
-                info.refused = Some(RefusedSamples { began: stops.mint, until: stops.maxt });
-                info.unanswered_since = Some(stops.mint.min(info.unanswered_since.unwrap_or(i64::MAX)));
-                info.last_silence = info.last_silence.max(Some(stops.maxt));
+                info.refused = Some(RefusedSamples { began: missing.mint, until: missing.maxt });
+                info.last_silence = info.last_silence.max(Some(last_stop));
             }
         }
         self.add_other_tenants(&mut senders);
@@ -537,7 +536,8 @@ impl Deliveries {
                 due.iter().flat_map(|key| &targets[*key]).map(|target| (target.stream.external(), target.stream));
             let found = self.interrupted(BTreeMap::from_iter(streams).into_values(), times, slots);
             let steady = senders.values().filter(|info| info.is_steady).map(|info| info.labels.clone());
-            let refused = self.backlogs.lock().keys().cloned().collect();
+            let mut refused = self.pauses.lock().senders();
+            refused.extend(self.backlogs.lock().keys().cloned());
             let mut origins = Origins::new(targets, outages.keys().cloned().collect(), steady.collect(), refused);
             for key @ (own, _) in due {
                 let began = outages[key].began();

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 /// Time between two checks for new findings, and between two attempts.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// Time between two reads while old samples arrive.
+/// Time between two reads while old samples arrive, or may arrive at another member.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Reads and stores the findings in the folder of the journal. Does not return.
@@ -16,7 +16,8 @@ pub(crate) async fn keep(receiver: Arc<Receiver>, folder: Bucket) {
     tokio::join!(store(&receiver, &folder), read_last_segments(&receiver));
 }
 
-/// Stores the findings of this member. Reads those of the others whenever it gets other slots, and while old samples arrive.
+/// Stores the findings of this member. Reads those of the others whenever it gets other slots, while old samples arrive, and
+/// while it announces a gap.
 async fn store(receiver: &Receiver, folder: &Bucket) {
     let Receiver { journal, deliveries, thanos_peers, rules, .. } = receiver;
     let mut read_for = None;
@@ -25,7 +26,8 @@ async fn store(receiver: &Receiver, folder: &Bucket) {
         let slots = Some(journal.slots());
         let has_other_slots = slots != read_for;
         let mut results = Vec::new();
-        let is_outdated = synced.elapsed() >= REFRESH_INTERVAL && deliveries.has_old_samples();
+        let needs_news = || deliveries.has_old_samples() || !deliveries.recent_gaps(journal.now()).is_empty();
+        let is_outdated = synced.elapsed() >= REFRESH_INTERVAL && needs_news();
         if rules.tenants.flags.expects_senders && (has_other_slots || is_outdated || !deliveries.late.is_stored()) {
             synced = Instant::now();
             results.push(deliveries.late.sync(folder, journal.now()).await);

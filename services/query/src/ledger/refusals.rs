@@ -37,7 +37,7 @@ impl Ledger {
         let receivers = Vec::from_iter(self.present.values().filter_map(|(_, info)| Some((journal_of(info)?, info))));
         let mut all = Refusals::new();
         for (journal, info) in &receivers {
-            for sender in info.senders.iter().filter(|sender| sender.refused.is_some() && !sender.has_paused()) {
+            for sender in info.senders.iter().filter(|sender| sender.refused.is_some() && sender.pause().is_none()) {
                 // Its other fields would soon be outdated.
                 let sender = SenderInfo {
                     name: sender.name.clone(),

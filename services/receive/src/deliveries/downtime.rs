@@ -15,6 +15,7 @@ use farview_head::Head;
 use farview_member::RENEWED_WITHIN;
 use farview_model::{Slots, TimeRange};
 use farview_storeapi::RefusedSamples;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 /// Times are in ms.
@@ -51,7 +52,7 @@ impl Deliveries {
         bucket.expects_all = is_failing && expects_all;
         drop(bucket);
         if expects_all && !expected_all {
-            self.expect_running_senders(TimeRange::new(after, now), head, slots);
+            self.expect_running_senders(after, head, slots);
         }
         if !is_failing && (expects_all || now - since > MIN_PAUSE) {
             self.watch_all_senders(after, now);
@@ -70,17 +71,24 @@ impl Deliveries {
         }
         // After an ordinary restart, the series that have just ended must not cause a warning.
         if maxt - mint > MIN_PAUSE {
-            self.expect_running_senders(TimeRange::new(mint, now - QUEUE_SPREAD), head, slots);
+            self.expect_running_senders(mint, head, slots);
         }
     }
 
-    /// Lets the senders have a backlog whose series have stopped at these times, or just before.
-    fn expect_running_senders(&self, times: TimeRange, head: &Head, slots: Slots) {
-        let after = times.mint;
-        let streams = head.streams();
-        // A job that has ended earlier has no backlog.
-        let last_samples = TimeRange::new(after - MIN_PAUSE, times.maxt);
-        for sender in self.interrupted(streams.iter().map(|stream| &**stream), last_samples, slots).keys() {
+    /// Lets the senders have a backlog whose series were running at a time, in ms. They may have sent their newest samples since.
+    fn expect_running_senders(&self, after: i64, head: &Head, slots: Slots) {
+        let is_result = self.results();
+        let mut senders = BTreeSet::new();
+        for stream in head.streams() {
+            // A job that has ended earlier has no backlog.
+            stream.each_stopped(TimeRange::new(after - MIN_PAUSE, i64::MAX), slots, |series| {
+                let had_begun = series.range().mint <= after + RENEWED_WITHIN;
+                if had_begun && !series.has_ended() && !is_result(series.metric_name()) {
+                    senders.insert(self.sender(stream.external(), series.pairs()));
+                }
+            });
+        }
+        for sender in &senders {
             self.resume_outage(sender, RefusedSamples { began: after, until: after }, after);
         }
     }
@@ -88,7 +96,8 @@ impl Deliveries {
     /// Records that no sender could deliver after a time, in ms.
     fn watch_all_senders(&self, after: i64, now: i64) {
         if self.sender_labels.is_some() {
-            self.late.watch_outage(None, PastOutage { around: (after, now), began: after, ended: now }, now);
+            let outage = PastOutage { around: (after, now), began: after, ended: now, ended_with_gap: 0 };
+            self.late.watch_outage(None, outage, now);
         }
     }
 }

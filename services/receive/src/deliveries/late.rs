@@ -498,7 +498,7 @@ mod tests {
     fn the_samples_that_an_earlier_version_has_given_up_are_an_outage() {
         let text = r#"{"west": {"given_up": [{"around": [1, 9], "series": "00", "stream": 7, "has_arrived": false}]}}"#;
         let read: Senders = serde_json::from_str(text).unwrap();
-        assert_eq!(read["west"].outages, [PastOutage { around: (1, 9), began: 0, ended: 0 }]);
+        assert_eq!(read["west"].outages, [PastOutage { around: (1, 9), ..PastOutage::default() }]);
     }
 
     #[test]

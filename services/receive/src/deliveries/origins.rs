@@ -16,7 +16,7 @@ pub(super) struct Origins<'a> {
     senders: BTreeMap<&'a Labels, ByName<'a>>,
     late: BTreeSet<Key>,
     steady: BTreeSet<Labels>,
-    /// The labels whose series are followed by themselves, because they were [refused](super::refusals).
+    /// The labels whose series are followed by themselves, because they were [refused](super::refusals) or have [paused](super::pauses).
     refused: BTreeSet<Labels>,
     /// For a sender and a job without targets: whether any of its series goes on.
     running_jobs: BTreeMap<(Labels, String), bool>,

@@ -28,7 +28,7 @@ const MAX_SOURCES: usize = 50_000;
 const KEPT_FOR: i64 = 2 * MIN_PAUSE;
 
 /// The times for which a sender could not deliver, as the bucket has them. Times are in ms.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct PastOutage {
     /// Its samples are between these times.
     pub(super) around: (i64, i64),
@@ -37,10 +37,13 @@ pub(super) struct PastOutage {
     pub(super) began: i64,
     #[serde(default)]
     pub(super) ended: i64,
+    /// The last time at which that wait has ended although a series had a gap.
+    #[serde(default)]
+    pub(super) ended_with_gap: i64,
 }
 
 impl PastOutage {
-    fn times(&self) -> TimeRange {
+    pub(super) fn times(&self) -> TimeRange {
         TimeRange::new(self.around.0, self.around.1)
     }
 
@@ -48,10 +51,15 @@ impl PastOutage {
         self.began > self.ended
     }
 
+    pub(super) fn has_left_gap(&self) -> bool {
+        !self.is_awaited() && self.ended_with_gap > 0 && self.ended_with_gap >= self.ended
+    }
+
     fn include(&mut self, other: Self) {
         self.around = (self.around.0.min(other.around.0), self.around.1.max(other.around.1));
         self.began = self.began.max(other.began);
         self.ended = self.ended.max(other.ended);
+        self.ended_with_gap = self.ended_with_gap.max(other.ended_with_gap);
     }
 
     /// Sorts outages, joins those that overlap, and applies the limit.

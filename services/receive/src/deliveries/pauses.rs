@@ -1,7 +1,8 @@
-//! Finds the series that have not gone on after an outage, when rules no longer wait for their sender.
+//! Finds the samples that have not arrived after an outage, when rules no longer wait for their sender.
 //!
 //! A sender without `up` that pauses looks like a job that has ended. A long wait would stop rules for each such job. So these series count
-//! like those of a [silent agent](super::stopped): answers have an info, and rules keep the alerts on them.
+//! like those of a [silent agent](super::stopped): answers have an info, and rules keep the alerts on them. If the series of a
+//! [backlog](super::refusals) have gone on behind a gap, only answers for the times of the outage have that info.
 //!
 //! For example, the bucket fails from 12:00 to 12:10, and an SDK repeats its refused request only at 12:30. Rules go on at 12:12. Its alerts
 //! keep firing until 12:30. Its samples are then a [late backlog](super::late).
@@ -41,19 +42,40 @@ pub(super) struct Pauses {
     time: i64,
 }
 
+impl Pauses {
+    /// Returns the senders whose series have stopped.
+    pub(super) fn senders(&self) -> BTreeSet<Labels> {
+        self.stops.keys().cloned().collect()
+    }
+}
+
+/// The samples that a sender has not delivered. Times are in ms.
+pub(super) struct Pause {
+    /// See [`SenderInfo::pause`].
+    pub(super) missing: TimeRange,
+    /// The last time at which one of its series has stopped.
+    pub(super) last_stop: i64,
+}
+
 fn is_in(outages: &Outages, sender: &Labels, time: i64) -> bool {
     [sender, &Labels::empty()].into_iter().filter_map(|key| outages.get(key)).flatten().any(|one| one.contains(time))
 }
 
 impl Deliveries {
-    /// Returns the senders with such series in `slots`, each with the times of their last samples. `now` is in ms.
+    /// Returns the senders whose backlogs have lately ended with a gap, each with the times of that outage. `now` is in ms.
+    pub(crate) fn recent_gaps(&self, now: i64) -> Vec<(Labels, TimeRange)> {
+        let all = self.late.outages_after(now - ANNOUNCED_FOR).into_iter().filter(|(_, outage)| outage.has_left_gap());
+        all.map(|(sender, outage)| (sender, outage.times())).collect()
+    }
+
+    /// Returns the pause of each sender. This member holds the series of `slots`. `now` is in ms.
     pub(super) fn follow_pauses(
         &self,
         head: &Head,
         slots: Slots,
         (senders, targets): (&BTreeMap<Key, SenderInfo>, &Targets<'_>),
         now: i64,
-    ) -> Vec<(Labels, TimeRange)> {
+    ) -> BTreeMap<Labels, Pause> {
         let outages = self.recent_outages(now);
         let mut pauses = self.pauses.lock();
         let last_stop = outages.values().flatten().map(|times| times.maxt).max().unwrap_or(i64::MIN);
@@ -83,8 +105,17 @@ impl Deliveries {
             }
             *pauses = Pauses { stops, outages, slots, time: now };
         }
-        let times = |all: &BTreeSet<Stop>| Some(TimeRange::new(all.first()?.0, all.last()?.0));
-        pauses.stops.iter().filter_map(|(sender, all)| Some((sender.clone(), times(all)?))).collect()
+        let describe = |(sender, stops): (&Labels, &BTreeSet<Stop>)| {
+            let missing = TimeRange::new(stops.first()?.0, i64::MAX);
+            Some((sender.clone(), Pause { missing, last_stop: stops.last()?.0 }))
+        };
+        let mut all = BTreeMap::from_iter(pauses.stops.iter().filter_map(describe));
+        for (sender, missing) in self.recent_gaps(now).into_iter().filter(|(sender, _)| !sender.is_empty()) {
+            let pause = all.entry(sender).or_insert(Pause { missing, last_stop: missing.mint });
+            pause.missing = pause.missing.union(missing);
+            pause.last_stop = pause.last_stop.max(missing.mint);
+        }
+        all
     }
 
     /// Returns the times that the last sample of such a series can have.

@@ -371,7 +371,10 @@ impl Deliveries {
             if is_new || !is_outstanding {
                 let TimeRange { mint, maxt } = backlog.outage();
                 let ended = if is_outstanding { 0 } else { now.max(backlog.refused.began) };
-                let outage = PastOutage { around: (mint, maxt), began: backlog.refused.began, ended };
+                let has_gap =
+                    backlog.series.values().any(|series| series.after_gap.is_some() && series.complete < maxt);
+                let ended_with_gap = if has_gap { ended } else { 0 };
+                let outage = PastOutage { around: (mint, maxt), began: backlog.refused.began, ended, ended_with_gap };
                 let name = self.name(&(labels.clone(), String::new()));
                 let sender = SenderInfo { name, labels: labels.clone(), ..SenderInfo::default() };
                 // Rules may have waited for a steady sender all the time.

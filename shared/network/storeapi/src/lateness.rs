@@ -56,9 +56,9 @@ struct Sender {
     /// See [`SenderInfo::last_silence`].
     #[serde(skip)]
     last_silence: Option<i64>,
-    /// See [`SenderInfo::has_paused`].
+    /// See [`SenderInfo::pause`].
     #[serde(skip)]
-    has_paused: bool,
+    pause: Option<TimeRange>,
     /// The start of the current minute, and the shortest ages of its last scrape in the last three minutes. The current one is the last.
     #[serde(skip)]
     ages: Option<(i64, [i64; 3])>,
@@ -98,7 +98,7 @@ impl Sender {
         self.awaited_gaps = announced.iter().flat_map(|info| &info.awaited_gaps).copied().collect();
         self.unanswered_since = announced.iter().filter_map(|info| info.unanswered_since).min();
         self.last_silence = announced.iter().filter_map(|info| info.last_silence).max();
-        self.has_paused = announced.iter().any(|info| info.has_paused());
+        self.pause = announced.iter().filter_map(|info| info.pause()).reduce(TimeRange::union);
         let last_scrape = announced.iter().filter_map(|info| info.last_scrape).max();
         let last_end = announced.iter().filter_map(|info| info.last_end).max();
         let interval = announced.iter().map(|info| info.interval).filter(|interval| *interval > 0).min();
@@ -199,7 +199,7 @@ impl Sender {
     fn backlog(&self, gone: Option<i64>) -> Option<Outstanding> {
         let arrived = self.backlog_after.filter(|arrived| Some(*arrived) > gone)?;
         let mut problem = format!("it has a backlog, which it has delivered up to {}", rfc3339_seconds(arrived));
-        if self.unanswered_since.is_some() && !self.has_paused {
+        if self.unanswered_since.is_some() {
             problem += "; one of its agents is silent, so check that the others reach all targets of that agent";
         }
         Some(Outstanding { arrived, until: i64::MAX, problem })
@@ -222,19 +222,26 @@ impl Sender {
         let gaps = self.awaited_gaps.iter().map(|gap| gap.mint);
         // Another agent may have fallen silent since that time.
         let later = gone.filter(|gone| self.last_silence > Some(*gone)).map(|gone| gone + 1);
-        let arrived = self.unanswered_since.into_iter().chain(later).chain(gaps).find(|time| Some(*time) > gone)?;
-        let problem = match self.has_paused {
-            true => {
-                "some of its series have not gone on since receivers could not accept samples; \
-                     if their jobs have ended, declare the sender gone"
-            }
-            false => {
+        let first = self
+            .unanswered_since
+            .into_iter()
+            .chain(self.pause.map(|times| times.mint))
+            .filter(|time| Some(*time) > gone)
+            .min();
+        let arrived = first.into_iter().chain(later).chain(gaps).find(|time| Some(*time) > gone)?;
+        let (until, problem) = match self.pause.filter(|_| self.unanswered_since.is_none()) {
+            Some(times) => (
+                times.maxt,
+                "some of its samples have not arrived after an outage of the receivers or their bucket; \
+                 if it has dropped them or its jobs have ended, declare the sender gone",
+            ),
+            None => (
+                i64::MAX,
                 "one of its agents is silent, has a stuck queue, or has dropped series without stale markers; \
-                      samples that only this one has are missing"
-            }
+                 samples that only this one has are missing",
+            ),
         };
-        let problem = problem.to_owned();
-        self.behind(gone, now).is_none().then_some(Outstanding { arrived, until: i64::MAX, problem })
+        self.behind(gone, now).is_none().then(|| Outstanding { arrived, until, problem: problem.to_owned() })
     }
 
     /// Returns the same as [`Self::behind`] for a delay that is unusual, but too short for a warning.
@@ -288,7 +295,7 @@ impl Senders {
         for info in current {
             announced.entry(&info.name).or_default().push(info);
             let is_recent = info.last_scrape.is_some_and(|last| now.saturating_sub(last) < EXPECTED_FOR);
-            let is_expected = info.is_steady && is_recent || info.backlog_after.is_some() || info.has_paused();
+            let is_expected = info.is_steady && is_recent || info.backlog_after.is_some() || info.pause().is_some();
             if is_expected && !self.0.contains_key(&info.name) {
                 self.0.insert(info.name.clone(), Sender { labels: info.labels.clone(), ..Sender::default() });
             }
@@ -310,7 +317,7 @@ impl Senders {
                 let last_scrape = rfc3339_seconds(last);
                 tracing::warn!(name, labels = %sender.labels, last_scrape, "a silent sender is no longer expected");
             }
-            sender.progress().is_some() || sender.returning.is_some() || sender.has_paused
+            sender.progress().is_some() || sender.returning.is_some() || sender.pause.is_some()
         });
     }
 

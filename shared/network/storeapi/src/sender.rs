@@ -33,7 +33,7 @@ pub struct SenderInfo {
     pub is_steady: bool,
     /// Set while it delivers a backlog: the time up to which that has arrived.
     pub backlog_after: Option<i64>,
-    /// Set while it has a backlog because requests were refused, and while it [has paused](Self::has_paused). Earlier versions do not
+    /// Set while it has a backlog because requests were refused, and during a [`Self::pause`]. Earlier versions do not
     /// announce it.
     pub refused: Option<RefusedSamples>,
     /// Whether the backlog has only just begun. Answers then have an info instead of a warning.
@@ -107,10 +107,12 @@ impl SenderInfo {
         Some(name.rsplit_once('@')?.0).filter(|address| address.contains(':'))
     }
 
-    /// Returns whether some of its series have not gone on after an outage, and rules no longer wait for them. They have stopped from
-    /// [`Self::unanswered_since`] on.
-    pub fn has_paused(&self) -> bool {
-        self.refused.is_some() && self.backlog_after.is_none()
+    /// Returns the times of the samples that have not arrived after an outage, if rules no longer wait for them. These times have no end
+    /// if a series has not gone on.
+    pub fn pause(&self) -> Option<TimeRange> {
+        self.refused
+            .filter(|_| self.backlog_after.is_none())
+            .map(|refused| TimeRange::new(refused.began, refused.until))
     }
 
     /// Returns the time from its last scrape until the next one is due, in ms. With several targets, that is less than the interval.

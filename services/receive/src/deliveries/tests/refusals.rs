@@ -87,7 +87,7 @@ impl Refused {
     }
 
     fn paused(&self, second: i64) -> Option<i64> {
-        Some(self.info(second).filter(SenderInfo::has_paused)?.unanswered_since? / 1_000)
+        Some(self.info(second)?.pause()?.mint / 1_000)
     }
 }
 
@@ -126,6 +126,10 @@ fn a_gap_that_stays_ends_a_backlog_after_two_minutes() {
         sender.arrived(second)
     };
     assert_eq!([200, 260, 310, 320].map(arrived), [Some(100), Some(100), Some(100), None]);
+    assert_eq!(sender.info(321).unwrap().pause(), Some(TimeRange::new(99_999, 199_000)));
+    sender.deliver("errors", 110..=330, 330);
+    assert!(sender.arrived(330).is_some());
+    assert_eq!(sender.info(331), None);
 }
 
 #[test]
@@ -248,7 +252,7 @@ fn beside_a_steady_agent_only_the_series_of_other_sources_are_a_pause() {
         [21, 25].into_iter().for_each(|minute| deliveries.note_backlog(&refused, Slots::ALL, minute * MINUTE));
         let has_paused = |minute: i64| {
             send("up", "node", minute);
-            announced(&deliveries, &head, minute * MINUTE).unwrap().has_paused()
+            announced(&deliveries, &head, minute * MINUTE).unwrap().pause().is_some()
         };
         assert_eq!((25..40).map(has_paused).collect::<Vec<_>>().pop(), Some(is_paused), "{job}");
     }
@@ -363,9 +367,11 @@ async fn senders_have_a_backlog_after_a_time_without_receivers() {
 async fn a_time_without_receivers_counts_also_if_it_is_known_late() {
     let sender = Refused { head: Head::new(0), deliveries: restart(deliveries(), 0).await };
     sender.send("vllm:errors", 0..=90);
+    // The sender begins with its newest sample.
+    sender.send("vllm:errors", 400..=400);
     assert_eq!(sender.arrived(400), None);
     sender.deliveries.downtime.get_or_init(|| TimeRange::new(100_000, 400_000));
-    assert!(sender.arrived(410).is_some());
+    assert_eq!([410, 411].map(|second| sender.arrived(second).is_some()), [true; 2]);
 }
 
 #[tokio::test]
@@ -379,6 +385,9 @@ async fn after_a_time_without_receivers_a_steady_sender_does_not_get_the_series_
     let senders = deliveries.announced(Slots::ALL).unwrap();
     assert_eq!(senders.len(), 2);
     assert!(senders.iter().all(|info| info.backlog_after.is_some() && info.other_labels.is_empty()), "{senders:?}");
+    for minute in 26..30 {
+        assert_eq!(announced(&deliveries, &head, minute * MINUTE).unwrap().other_labels, [], "{minute}");
+    }
 }
 
 #[test]
@@ -508,7 +517,7 @@ fn a_series_that_is_always_late_has_no_backlog_for_ever() {
             let request = Sampled { times, ..add(&head, "cloud", [times.mint, times.maxt], 1.0) };
             deliveries.note_accepted(&[request], minute * MINUTE);
         }
-        announced(&deliveries, &head, minute * MINUTE).is_some()
+        announced(&deliveries, &head, minute * MINUTE).is_some_and(|info| info.backlog_after.is_some())
     };
     assert!((20..120).filter(has_backlog).max() < Some(35));
     assert_eq!(late_minutes(&deliveries), [[9, 25]]);
