@@ -120,8 +120,9 @@ async fn an_alert_on_a_stuck_queue_goes_on_although_rules_do_not_wait_for_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_alert_goes_on_while_a_sender_without_up_pauses_after_an_outage() {
-    const RULES: &str =
-        "groups: [{name: a, query_offset: 2m, rules: [{alert: Hot, expr: 'last_over_time(vllm:hot[10s]) > 0'}]}]";
+    const RULES: &str = "groups: [{name: a, query_offset: 2m, rules: [
+        {alert: Hot, expr: 'last_over_time(vllm:hot[10s]) > 0'},
+        {alert: Total, expr: 'sum(sum_over_time(vllm:hot{instance=\"paused\"}[2m])) > 12'}]}]";
     let dir = tempfile::tempdir().unwrap();
     let server = empty_bucket(dir.path()).await;
     let inbox = Inbox::start(None).await.unwrap();
@@ -139,9 +140,10 @@ async fn an_alert_goes_on_while_a_sender_without_up_pauses_after_an_outage() {
     push(&url, &[before("running", outage), before("ended", outage), before("paused", end)]).await;
     arrival(&inbox, "Hot", 0, |alert| alert.labels["instance"] == "paused").await;
     server.inject(|method, _| (method == "PUT").then_some(Fault::Refuse(403, None)));
-    assert_eq!(try_push(&url, &[hot("running", outage + 5_000, outage + 5_000, 1.0)]).await.status(), 503);
+    let running = |last| [hot("running", outage + 5_000, end + 10_000, 1.0), hot("running", end + 15_000, last, 0.0)];
+    assert_eq!(try_push(&url, &running(end + 30_000)).await.status(), 503);
     server.heal();
-    let rest = [hot("running", outage + 5_000, end + 10_000, 1.0), hot("running", end + 15_000, end + 540_000, 0.0)];
+    let rest = running(end + 540_000);
     farview_testkit::until("the backlog is accepted", async || try_push(&url, &rest).await.status().is_success()).await;
 
     let after = arrival(&inbox, "Hot", 0, |alert| alert.labels["instance"] == "running" && !alert.is_firing()).await;
@@ -152,8 +154,15 @@ async fn an_alert_goes_on_while_a_sender_without_up_pauses_after_an_outage() {
     let answer = all.query("vllm:hot", &[]).await.unwrap();
     assert!(answer.warnings().is_empty() && format!("{answer:?}").contains("have not arrived after"), "{answer:?}");
 
-    push(&url, &[hot("paused", end + 5_000, end + 540_000, 0.0)]).await;
-    arrival(&inbox, "Hot", 0, |alert| is_paused(alert) && !alert.is_firing()).await;
+    // It goes on without its backlog. With that, `Total` would still fire.
+    push(&url, &[hot("paused", end + 75_000, end + 540_000, 0.0)]).await;
+    let has_gap = |answer: &Answer| format!("{answer:?}").contains("missing until");
+    all.until("count_over_time(vllm:hot[1h])", &[], "the info about the gap", has_gap).await.unwrap();
+    for seconds in [45, 80] {
+        farview_testkit::until("the gap enters the range", async || now() - 120_000 > end + seconds * 1_000).await;
+    }
+    arrival(&inbox, "Total", now(), |alert| alert.annotations.get("missing_data").is_some()).await;
+    assert!(inbox.named("Total").iter().all(Received::is_firing));
 }
 
 #[tokio::test(flavor = "multi_thread")]

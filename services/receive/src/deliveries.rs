@@ -308,9 +308,8 @@ impl Deliveries {
             info.is_backlog_new = false;
             info.backlog_after = Some(backlog.arrived_until.min(info.backlog_after.unwrap_or(i64::MAX)));
         }
-        for (labels, Pause { missing, last_stop }) in paused {
-            let info =
-                senders.entry((labels, String::new())).or_insert_with_key(|key| named(key, SenderInfo::default()));
+        for (key, Pause { missing, last_stop }) in paused {
+            let info = senders.entry(key).or_insert_with_key(|key| named(key, SenderInfo::default()));
             if info.backlog_after.is_none() {
                 info.refused = Some(RefusedSamples { began: missing.mint, until: missing.maxt });
                 info.last_silence = info.last_silence.max(Some(last_stop));
@@ -593,6 +592,15 @@ impl Deliveries {
             });
         }
         found
+    }
+
+    /// Returns an entry with only the name and the labels of a sender. Outages count for all of its shards.
+    fn without_shard(&self, labels: &Labels) -> SenderInfo {
+        SenderInfo {
+            name: self.name(&(labels.clone(), String::new())),
+            labels: labels.clone(),
+            ..SenderInfo::default()
+        }
     }
 
     /// Returns the name of a sender. It does not show the tenant, because other tenants may see it.

@@ -125,8 +125,9 @@ pub(crate) struct Answer {
     pub(crate) samples: Vec<Sample>,
     /// The missing data. A source for which a replica answers is not missing.
     pub(crate) missing: Vec<MissingInput>,
-    /// The senders with a silent agent. The client moves them to [`Client::silent_agents`].
-    pub(crate) silent_agents: Vec<MissingInput>,
+    /// The senders with a silent agent. Each has the last time that it affects, in ms. The client moves them to
+    /// [`Client::silent_agents`].
+    pub(crate) silent_agents: Vec<(MissingInput, i64)>,
     /// The times from the last scrape before a late backlog until its arrival, in ms.
     pub(crate) late_backlog: Option<TimeRange>,
     /// The times of [early results](SenderInfo::EARLY_RESULTS), in ms.
@@ -180,7 +181,8 @@ impl Answer {
         }
         self.notes.push(text);
         if matches!(&notice.cause, Cause::Missing(data) if data.component == SenderInfo::COMPONENT) {
-            self.silent_agents.push(MissingInput::new(notice, replica_labels));
+            let until = notice.times.maxt;
+            self.silent_agents.push((MissingInput::new(notice, replica_labels), until));
         }
     }
 

@@ -96,7 +96,7 @@ impl Deliveries {
     /// Records that no sender could deliver after a time, in ms.
     fn watch_all_senders(&self, after: i64, now: i64) {
         if self.sender_labels.is_some() {
-            let outage = PastOutage { around: (after, now), began: after, ended: now, ended_with_gap: 0 };
+            let outage = PastOutage { around: (after, now), began: after, ended: now, ..PastOutage::default() };
             self.late.watch_outage(None, outage, now);
         }
     }

@@ -37,7 +37,9 @@ pub(super) struct PastOutage {
     pub(super) began: i64,
     #[serde(default)]
     pub(super) ended: i64,
-    /// The last time at which that wait has ended although a series had a gap.
+    /// The last times at which that wait has ended without the samples, and with a gap in a series.
+    #[serde(default)]
+    pub(super) ended_in_vain: i64,
     #[serde(default)]
     pub(super) ended_with_gap: i64,
 }
@@ -51,14 +53,19 @@ impl PastOutage {
         self.began > self.ended
     }
 
+    pub(super) fn was_given_up(&self) -> bool {
+        !self.is_awaited() && self.ended_in_vain >= self.ended
+    }
+
     pub(super) fn has_left_gap(&self) -> bool {
-        !self.is_awaited() && self.ended_with_gap > 0 && self.ended_with_gap >= self.ended
+        !self.is_awaited() && self.ended_with_gap >= self.ended
     }
 
     fn include(&mut self, other: Self) {
         self.around = (self.around.0.min(other.around.0), self.around.1.max(other.around.1));
         self.began = self.began.max(other.began);
         self.ended = self.ended.max(other.ended);
+        self.ended_in_vain = self.ended_in_vain.max(other.ended_in_vain);
         self.ended_with_gap = self.ended_with_gap.max(other.ended_with_gap);
     }
 

@@ -1,17 +1,19 @@
 //! Finds the samples that have not arrived after an outage, when rules no longer wait for their sender.
 //!
 //! A sender without `up` that pauses looks like a job that has ended. A long wait would stop rules for each such job. So these series count
-//! like those of a [silent agent](super::stopped): answers have an info, and rules keep the alerts on them. If the series of a
-//! [backlog](super::refusals) have gone on behind a gap, only answers for the times of the outage have that info.
+//! like those of a [silent agent](super::stopped): answers have an info, and rules keep the alerts on them. If a series has gone on
+//! behind a gap, only answers for the times of the gap have that info.
 //!
 //! For example, the bucket fails from 12:00 to 12:10, and an SDK repeats its refused request only at 12:30. Rules go on at 12:12. Its alerts
 //! keep firing until 12:30. Its samples are then a [late backlog](super::late).
 //!
-//! The invariant: a series that has stopped in an [outage](super::past_outages) of over a minute is announced until it goes on, for at most an
-//! hour after the wait. The series of steady agents are an exception, because their scrapes show what is missing.
+//! The invariant: a series that has stopped in an [outage](super::past_outages) is announced until it goes on, for at most an hour after the
+//! wait. That applies if the outage has lasted over a minute, or the wait was in vain. The series of steady agents are an exception, because
+//! their scrapes show what is missing.
 
-use super::targets::{Key, Targets};
-use super::times::{MIN_PAUSE, QUEUE_SPREAD, SEARCH_INTERVAL};
+use super::past_outages::PastOutage;
+use super::targets::{Key, Targets, samples_of};
+use super::times::{MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD, SEARCH_INTERVAL};
 use super::{Deliveries, MAX_FOLLOWED, MAX_SENDERS};
 use farview_head::record::SeriesId;
 use farview_head::{Head, Stream};
@@ -24,6 +26,8 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 const ANNOUNCED_FOR: i64 = 3_600_000;
 /// Time without a sample after which a series has stopped, in ms. SDKs send once a minute by default.
 const STOPPED_AFTER: i64 = MIN_PAUSE + QUEUE_SPREAD;
+/// The shard under which the gaps of a sender are announced. Rulers need their end, also while other series have stopped.
+const GAPS: &str = "gap";
 
 /// The time of the last sample of a series in ms, its ID, and its external labels.
 type Stop = (i64, SeriesId, Labels);
@@ -68,14 +72,14 @@ impl Deliveries {
         all.map(|(sender, outage)| (sender, outage.times())).collect()
     }
 
-    /// Returns the pause of each sender. This member holds the series of `slots`. `now` is in ms.
+    /// Returns the pauses of the senders. This member holds the series of `slots`. `now` is in ms.
     pub(super) fn follow_pauses(
         &self,
         head: &Head,
         slots: Slots,
         (senders, targets): (&BTreeMap<Key, SenderInfo>, &Targets<'_>),
         now: i64,
-    ) -> BTreeMap<Labels, Pause> {
+    ) -> BTreeMap<Key, Pause> {
         let outages = self.recent_outages(now);
         let mut pauses = self.pauses.lock();
         let last_stop = outages.values().flatten().map(|times| times.maxt).max().unwrap_or(i64::MIN);
@@ -89,16 +93,13 @@ impl Deliveries {
                 let scraped = HashSet::from_iter(own.map(|target| [target.job(), target.instance()]));
                 self.add_stops(&mut stops, (&stream, slots), &scraped, &outages, now);
             }
-            // After a long outage, the series leave the memory as soon as the bucket has returned.
-            let has_left =
-                |(_, id, external): &Stop| head.stream(external).and_then(|one| one.last_sample(id)).is_none();
             for (sender, earlier) in pauses.stops.iter().filter(|_| slots == pauses.slots) {
                 let (kept, expired): (Vec<_>, Vec<_>) =
                     earlier.iter().partition(|stop| is_in(&outages, sender, stop.0));
-                for stop in kept.into_iter().filter(|stop| has_left(stop)) {
+                for stop in kept.into_iter().filter(|stop| self.keeps_stop(head, sender, stop, now)) {
                     add(stops.entry(sender.clone()).or_default(), stop.clone());
                 }
-                if let Some((last, ..)) = expired.first() {
+                if let Some((last, ..)) = expired.first().filter(|(last, ..)| now - last >= ANNOUNCED_FOR) {
                     let last_sample = rfc3339_seconds(*last);
                     tracing::warn!(%sender, last_sample, "series that have stopped in an outage are no longer expected");
                 }
@@ -107,15 +108,34 @@ impl Deliveries {
         }
         let describe = |(sender, stops): (&Labels, &BTreeSet<Stop>)| {
             let missing = TimeRange::new(stops.first()?.0, i64::MAX);
-            Some((sender.clone(), Pause { missing, last_stop: stops.last()?.0 }))
+            Some(((sender.clone(), String::new()), Pause { missing, last_stop: stops.last()?.0 }))
         };
         let mut all = BTreeMap::from_iter(pauses.stops.iter().filter_map(describe));
         for (sender, missing) in self.recent_gaps(now).into_iter().filter(|(sender, _)| !sender.is_empty()) {
-            let pause = all.entry(sender).or_insert(Pause { missing, last_stop: missing.mint });
+            let pause = all.entry((sender, GAPS.to_owned())).or_insert(Pause { missing, last_stop: missing.mint });
             pause.missing = pause.missing.union(missing);
             pause.last_stop = pause.last_stop.max(missing.mint);
         }
         all
+    }
+
+    /// Returns whether the stop of an earlier search still counts. Records the gap of a series that has gone on without its backlog.
+    fn keeps_stop(&self, head: &Head, sender: &Labels, (last, id, external): &Stop, now: i64) -> bool {
+        // After a long outage, the series leave the memory as soon as the bucket has returned.
+        let Some(stream) = head.stream(external).filter(|stream| stream.last_sample(id).is_some()) else { return true };
+        let samples = samples_of(&stream, id, TimeRange::new(last - MAX_INTERVAL, i64::MAX));
+        let times = || samples.timestamps.iter().chain(&samples.histogram_timestamps);
+        let interval = times().filter(|time| *time < last).max().map_or(MAX_INTERVAL, |previous| last - previous);
+        let next = times().filter(|time| *time > last).min();
+        let Some(next) = next.filter(|next| *next - last > interval + QUEUE_SPREAD) else { return false };
+        if self.backlogs.lock().contains_key(sender) {
+            return true;
+        }
+        // A request with the backlog may be on its way. It has to count as later than this end.
+        let ended = now - MIN_PAUSE;
+        let gap = PastOutage { around: (*last, *next), ended, ended_with_gap: now, ..PastOutage::default() };
+        self.late.watch_outage(Some(&self.without_shard(sender)), gap, now);
+        false
     }
 
     /// Returns the times that the last sample of such a series can have.
@@ -124,10 +144,13 @@ impl Deliveries {
         let backlogs = self.backlogs.lock();
         for (sender, outage) in self.late.outages_after(now - ANNOUNCED_FOR) {
             let (after, until) = outage.around;
-            let is_awaited = outage.is_awaited() && backlogs.contains_key(&sender);
-            let ended = if is_awaited { now } else { outage.ended.max(until) };
-            if ended.saturating_sub(after) > MIN_PAUSE && now.saturating_sub(ended) < ANNOUNCED_FOR {
-                let last = if is_awaited { i64::MAX } else { ended };
+            let last = match outage.is_awaited() {
+                true => backlogs.contains_key(&sender).then_some(i64::MAX),
+                false if outage.was_given_up() => Some(outage.ended),
+                // The followed series have caught up. A job that has delivered up to the end of the outage may have ended since.
+                false => (until.saturating_sub(after) > MIN_PAUSE).then(|| until - QUEUE_SPREAD),
+            };
+            if let Some(last) = last {
                 all.entry(sender).or_default().push(TimeRange::new(after.saturating_sub(STOPPED_AFTER), last));
             }
         }

@@ -206,6 +206,19 @@ impl Backlog {
         TimeRange::new(self.after, until.max(self.refused.until).max(self.after))
     }
 
+    /// Describes it for the bucket. `ended` is the time at which the wait has ended, or 0.
+    fn for_bucket(&self, ended: i64) -> PastOutage {
+        let TimeRange { mint, maxt } = self.outage();
+        let has_gap = self.series.values().any(|series| series.after_gap.is_some() && series.complete < maxt);
+        PastOutage {
+            around: (mint, maxt),
+            began: self.refused.began,
+            ended,
+            ended_in_vain: if ended - self.active >= DROPPED_AFTER { ended } else { 0 },
+            ended_with_gap: if has_gap { ended } else { 0 },
+        }
+    }
+
     /// Reads the progress. Returns whether samples are still outstanding.
     fn update(&mut self, head: &Head, slots: Slots, is_result: impl Fn(&str) -> bool, now: i64) -> bool {
         let Some(last_refusal) = self.last_refusal.filter(|_| !slots.is_empty() || !self.is_resumed) else {
@@ -369,14 +382,8 @@ impl Deliveries {
             // With an entry from its beginning, the next process knows it even if this one loses its disk.
             let is_new = !std::mem::replace(&mut backlog.is_recorded, true);
             if is_new || !is_outstanding {
-                let TimeRange { mint, maxt } = backlog.outage();
-                let ended = if is_outstanding { 0 } else { now.max(backlog.refused.began) };
-                let has_gap =
-                    backlog.series.values().any(|series| series.after_gap.is_some() && series.complete < maxt);
-                let ended_with_gap = if has_gap { ended } else { 0 };
-                let outage = PastOutage { around: (mint, maxt), began: backlog.refused.began, ended, ended_with_gap };
-                let name = self.name(&(labels.clone(), String::new()));
-                let sender = SenderInfo { name, labels: labels.clone(), ..SenderInfo::default() };
+                let outage = backlog.for_bucket(if is_outstanding { 0 } else { now.max(backlog.refused.began) });
+                let sender = self.without_shard(labels);
                 // Rules may have waited for a steady sender all the time.
                 if is_new && !is_steady(labels) {
                     self.check_repeated(&sender, outage, now);

@@ -513,6 +513,7 @@ fn a_receiver_that_was_down_for_seconds_waits_for_the_backlog_but_not_for_record
     let deliveries = deliveries();
     let deliver = |metric, second: i64| add(&head, metric, (0..=second * 1_000).step_by(5_000), 1.0);
     deliver("job:errors:sum", 1_000);
+    deliveries.late.note_result("job:errors:sum", Some(0));
     let has_backlog = |[up, errors, second]: [i64; 3]| {
         deliver("up", up);
         deliver("errors", errors);
@@ -522,6 +523,7 @@ fn a_receiver_that_was_down_for_seconds_waits_for_the_backlog_but_not_for_record
     assert_eq!(rounds.map(has_backlog), [true, true, false]);
 
     let restarted = self::deliveries();
+    restarted.late.note_result("job:errors:sum", Some(0));
     restarted.note_early(&[Sampled { times: TimeRange::new(1_035_000, 1_060_000), ..deliver("up", 1_060) }]);
     assert_eq!(announced(&restarted, &head, 1_061_000).unwrap().backlog_after, Some(1_030_000));
 }

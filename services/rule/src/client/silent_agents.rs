@@ -10,20 +10,41 @@ use tokio::time::Instant;
 /// A silence is over if no answer has mentioned it for this time.
 const REMEMBERED_FOR: Duration = Duration::from_secs(30);
 
-/// For each sender, the time up to which all of its agents have delivered in ms, and the time of the last answer about it.
+struct Silence {
+    /// The time up to which all agents have delivered, in ms.
+    since: i64,
+    /// The time at which the series have gone on without their backlog, in ms. Only an answer for later times names it.
+    until: Option<i64>,
+    /// The time of the last answer about it.
+    mentioned: Instant,
+}
+
 #[derive(Default)]
-pub(crate) struct SilentAgents(Mutex<BTreeMap<Pattern, (i64, Instant)>>);
+pub(crate) struct SilentAgents(Mutex<BTreeMap<Pattern, Silence>>);
 
 impl SilentAgents {
-    pub(super) fn add(&self, infos: Vec<MissingInput>) {
-        let entry = |info: MissingInput| Some((info.pattern, (info.complete_until?, Instant::now())));
-        self.0.lock().extend(infos.into_iter().filter_map(entry));
+    pub(super) fn add(&self, infos: Vec<(MissingInput, i64)>) {
+        let mut all = self.0.lock();
+        for (info, until) in infos {
+            let Some(since) = info.complete_until else { continue };
+            let known = all.get(&info.pattern);
+            let end = Some(until).filter(|until| *until < i64::MAX);
+            // A sender can have a gap beside series that have stopped. The search needs the time of these.
+            let since = known.filter(|_| end.is_some()).map_or(since, |silence| silence.since);
+            let until = end.max(known.and_then(|silence| silence.until));
+            all.insert(info.pattern, Silence { since, until, mentioned: Instant::now() });
+        }
+    }
+
+    /// Returns the end of the gap that the series of a sender have, in ms.
+    pub(crate) fn end_of_gap(&self, sender: &Pattern) -> Option<i64> {
+        self.0.lock().get(sender)?.until
     }
 
     /// Returns the senders, each with the time up to which all of its agents have delivered, in ms.
     pub(crate) fn senders(&self) -> Vec<(Pattern, i64)> {
         let mut all = self.0.lock();
-        all.retain(|_, (_, mentioned)| mentioned.elapsed() < REMEMBERED_FOR);
-        all.iter().map(|(sender, (since, _))| (sender.clone(), *since)).collect()
+        all.retain(|_, silence| silence.mentioned.elapsed() < REMEMBERED_FOR);
+        all.iter().map(|(sender, silence)| (sender.clone(), silence.since)).collect()
     }
 }

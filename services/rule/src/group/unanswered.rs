@@ -97,12 +97,17 @@ pub(super) async fn keep(
         }));
         // The results of past times are read together. A search for each of them would be slow, and could find a backlog that they lack.
         let is_past = now() - t > NOTICED_WITHIN;
-        alerts.retain_mut(|alert| match &mut alert.unanswered {
-            Some((_, kept)) if is_past && kept.maxt == previous && !active.contains(&alert.labels) => {
-                kept.maxt = t;
-                false
+        // A search finds only the series that have stopped, not those that have gone on behind a gap.
+        let end_of_gap = scope.shared.client.silent_agents.end_of_gap(&sender);
+        let reads_gap = end_of_gap.is_some_and(|end| (t - offset).saturating_sub(rules.longest_range()) < end);
+        alerts.retain_mut(|alert| {
+            let is_continued = is_past && alert.unanswered.as_ref().is_some_and(|(_, kept)| kept.maxt == previous);
+            let is_kept =
+                (is_continued || reads_gap && alert.state == AlertState::Firing) && !active.contains(&alert.labels);
+            if is_kept {
+                alert.unanswered = Some((Arc::clone(&sender.source), TimeRange::new(first_end(alert), t)));
             }
-            _ => true,
+            !is_kept
         });
         let Some(from) = alerts.iter().map(|alert| times(alert).mint).min() else { continue };
         let is_common = |name: &str| alerts.iter().all(|alert| alert.labels.get(name) == alerts[0].labels.get(name));
@@ -187,6 +192,12 @@ impl<'a> Rules<'a> {
             foreign.map(|one| one.reach).fold(entry.reach, i64::max)
         };
         Some(self.all.iter().map(of_rule).fold(0, i64::saturating_add)).filter(|reach| *reach > 0)
+    }
+
+    /// Returns the time by which their ranges and offsets together reach into the past of any series, in ms.
+    fn longest_range(&self) -> i64 {
+        let of_rule = |entry: &&RuleEntry| entry.selectors.iter().map(|one| one.reach).fold(entry.reach, i64::max);
+        self.all.iter().map(of_rule).fold(0, i64::saturating_add)
     }
 
     pub(super) fn keeps(&self, label: &str) -> bool {

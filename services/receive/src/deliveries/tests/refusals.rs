@@ -207,9 +207,33 @@ fn series_that_do_not_go_on_after_an_outage_are_a_pause_for_an_hour() {
         let sender = Refused::new(&["errors"], [101, 200]);
         assert_eq!([200, 319].map(|second| sender.paused(second)), [None; 2]);
         assert_eq!([320, 900].map(|second| sender.paused(second)), [Some(90); 2]);
-        resumed.into_iter().for_each(|second| sender.deliver("errors", second..=second, second));
+        resumed.into_iter().for_each(|second| drop(sender.send("errors", 100..=second)));
         assert_eq!(sender.paused(3_900), resumed.is_none().then_some(90));
         assert_eq!(sender.paused(3_920), None);
+    }
+}
+
+#[tokio::test]
+async fn a_pause_becomes_a_gap_if_the_sender_goes_on_without_its_backlog() {
+    let sender = Refused::new(&["errors"], [101, 200]);
+    assert_eq!([200, 320].map(|second| sender.paused(second)), [None, Some(90)]);
+    sender.deliver("errors", 400..=400, 400);
+    let gap = Some(TimeRange::new(90_000, 400_000));
+    assert_eq!(sender.info(400).unwrap().pause(), gap);
+    let sender = Refused { deliveries: restart(sender.deliveries, 410_000).await, ..sender };
+    sender.deliver("errors", 410..=420, 420);
+    assert_eq!(sender.info(420).unwrap().pause(), gap);
+    sender.deliver("errors", 100..=430, 430);
+    assert!(sender.arrived(430).is_some());
+    assert_eq!((sender.info(431), late_minutes(&sender.deliveries)), (None, vec![[1, 7]]));
+}
+
+#[test]
+fn a_job_that_delivers_its_refused_samples_and_ends_is_no_pause() {
+    for (refusals, last) in [([160, 162], 100), ([101, 200], 190)] {
+        let sender = Refused::new(&["errors"], refusals);
+        sender.deliver("errors", 100..=last, refusals[1] + 1);
+        assert!((refusals[1] + 1..600).all(|second| sender.paused(second).is_none()), "{refusals:?}");
     }
 }
 
@@ -221,7 +245,7 @@ async fn a_pause_outlasts_a_restart_and_the_flush_of_its_series() {
     assert_eq!(sender.paused(400), Some(90));
     let sender = Refused { head: Head::new(0), ..sender };
     assert_eq!(sender.paused(500), Some(90));
-    sender.send("errors", 510..=510);
+    sender.send("errors", 100..=510);
     assert_eq!(sender.paused(510), None);
 }
 
