@@ -541,7 +541,7 @@ fn a_series_that_is_always_late_has_no_backlog_for_ever() {
             let request = Sampled { times, ..add(&head, "cloud", [times.mint, times.maxt], 1.0) };
             deliveries.note_accepted(&[request], minute * MINUTE);
         }
-        announced(&deliveries, &head, minute * MINUTE).is_some_and(|info| info.backlog_after.is_some())
+        announced(&deliveries, &head, minute * MINUTE).is_some()
     };
     assert!((20..120).filter(has_backlog).max() < Some(35));
     assert_eq!(late_minutes(&deliveries), [[9, 25]]);
