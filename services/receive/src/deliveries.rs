@@ -250,8 +250,11 @@ impl Deliveries {
         if takes_over {
             self.take_over_outages();
         }
-        self.follow_downtime(head, slots, now);
         let streams = head.streams();
+        // This names the results of rulers. They must not count as the series of a sender in a downtime.
+        let of_rulers = streams.iter().flat_map(|stream| self.follow_rulers(stream, slots, now));
+        let of_rulers = Vec::from_iter(of_rulers.take(MAX_SENDERS));
+        self.follow_downtime(head, slots, now);
         let found = Vec::from_iter(streams.iter().map(|stream| ScrapeSeries::select(stream, slots)));
         let mut targets = self.targets(&found, now);
         let ahead = self.clocks.lock().remove_from(&mut targets, now);
@@ -316,7 +319,6 @@ impl Deliveries {
             }
         }
         self.add_other_tenants(&mut senders);
-        let of_rulers = streams.iter().flat_map(|stream| self.follow_rulers(stream, slots, now)).take(MAX_SENDERS);
         *self.announced.lock() = (senders.values().cloned().chain(of_rulers).collect(), slots);
         self.has_taken_over.fetch_or(takes_over, Ordering::Release);
         // A ruler that learns of a backlog must also learn that a part of it is outstanding.
@@ -620,18 +622,9 @@ pub(crate) fn is_late_scrape(labels: &[(&str, &str)], time: i64, now: i64) -> bo
     now - time >= QUEUE_SPREAD && labels.iter().any(is_of_scrapes)
 }
 
-/// Returns whether a metric is one in which rulers keep their alerts and their progress.
+/// Returns whether a metric is one in which rulers keep their alerts and their progress. Their scraped metrics have the same prefixes.
 pub(crate) fn is_ruler_state(name: &str) -> bool {
-    const PREFIXES: [&str; 7] = [
-        "ALERTS",
-        "farview_rule_alert_",
-        "farview_alert_",
-        "farview_rule_correct",
-        "farview_rule_early_",
-        "farview_rule_heartbeat",
-        "farview_rule_renamed_",
-    ];
-    PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    ["ALERTS", "farview_rule_", "farview_alert_"].iter().any(|prefix| name.starts_with(prefix))
 }
 
 #[cfg(test)]

@@ -7,14 +7,14 @@
 //! For example, the bucket fails from 12:00 to 12:10, and an SDK repeats its refused request only at 12:30. Rules go on at 12:12. Its alerts
 //! keep firing until 12:30. Its samples are then a [late backlog](super::late).
 //!
-//! The invariant: a series that has stopped in an [outage](super::past_outages) is announced until it goes on, for at most an hour after the
-//! wait. That applies if the outage has lasted over a minute, or the wait was in vain. The series of steady agents are an exception, because
-//! their scrapes show what is missing.
+//! The invariant: each series that has run in an [outage](super::past_outages) is read until it has passed these times. If it stops within
+//! them or has a gap, that is announced for at most an hour after the wait. That applies if the outage has lasted over a minute, or the wait
+//! was in vain. The series of steady agents are an exception, because their scrapes show what is missing.
 
 use super::past_outages::PastOutage;
-use super::targets::{Key, Targets, samples_of};
+use super::targets::{Key, Targets, median_interval, sample_times};
 use super::times::{MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD, SEARCH_INTERVAL};
-use super::{Deliveries, MAX_FOLLOWED, MAX_SENDERS};
+use super::{Deliveries, MAX_SENDERS};
 use farview_head::record::SeriesId;
 use farview_head::{Head, Stream};
 use farview_model::time::rfc3339_seconds;
@@ -26,24 +26,71 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 const ANNOUNCED_FOR: i64 = 3_600_000;
 /// Time without a sample after which a series has stopped, in ms. SDKs send once a minute by default.
 const STOPPED_AFTER: i64 = MIN_PAUSE + QUEUE_SPREAD;
+/// Maximum number of series whose samples are read in one round. A longer round would delay the announcements of all senders.
+const READS_PER_ROUND: usize = 20_000;
 /// The shard under which the gaps of a sender are announced. Rulers need their end, also while other series have stopped.
 const GAPS: &str = "gap";
-
-/// The time of the last sample of a series in ms, its ID, and its external labels.
-type Stop = (i64, SeriesId, Labels);
 
 /// The recent outages, each with the labels of its sender. These are empty for an outage of all senders.
 type Outages = BTreeMap<Labels, Vec<TimeRange>>;
 
-/// The result of the last search.
+/// A series that has not passed the outages of its sender. Times are in ms.
+struct Unfinished {
+    /// The time up to which it has no gap. Before the first read, that of its last sample.
+    complete: i64,
+    interval: Option<i64>,
+    /// The pass in which its samples were last read.
+    pass: Option<u64>,
+}
+
+enum Progress {
+    /// It has no later sample.
+    Stopped,
+    /// Its next sample has this time in ms, and earlier ones are missing.
+    Gap(i64),
+    /// It has passed the outages, or has ended.
+    Finished,
+}
+
+impl Unfinished {
+    /// Reads its samples in a pass. `outages` are those of its sender.
+    fn read(&mut self, stream: &Stream, id: &SeriesId, outages: &[TimeRange], pass: u64) -> Progress {
+        let times = outages.iter().copied().reduce(TimeRange::union).unwrap_or(TimeRange::EMPTY);
+        let is_first = self.pass.replace(pass).is_none();
+        let from = if is_first { times.mint } else { self.complete };
+        let all = sample_times(stream, id, TimeRange::new(from.saturating_sub(2 * MAX_INTERVAL), i64::MAX));
+        self.interval = median_interval(&all).or(self.interval);
+        let new = &all[all.partition_point(|(time, _)| *time < from)..];
+        if let Some((first, _)) = new.first().filter(|_| is_first) {
+            self.complete = *first;
+        }
+        let longest = self.interval.unwrap_or(MAX_INTERVAL) + QUEUE_SPREAD;
+        let mut has_ended = false;
+        for &(time, is_end) in new {
+            if !has_ended && time - self.complete > longest && is_in(outages, self.complete) {
+                return Progress::Gap(time);
+            }
+            self.complete = time;
+            has_ended = is_end;
+        }
+        if has_ended || self.complete > times.maxt { Progress::Finished } else { Progress::Stopped }
+    }
+}
+
+/// The series that may lack samples of an outage.
 #[derive(Default)]
 pub(super) struct Pauses {
-    /// For each sender, the series that have stopped first.
-    stops: BTreeMap<Labels, BTreeSet<Stop>>,
-    outages: Outages,
+    /// By their sender, and then by their external labels.
+    series: BTreeMap<Labels, BTreeMap<Labels, BTreeMap<SeriesId, Unfinished>>>,
+    /// The waits for which the series were listed, each with its sender, its beginning and its end in ms.
+    waits: BTreeSet<(Labels, i64, Option<i64>)>,
     slots: Slots,
-    /// The time of the search, in ms.
-    time: i64,
+    /// The number of the current pass over the series, and its beginning in ms.
+    pass: u64,
+    pass_began: i64,
+    is_pass_unfinished: bool,
+    /// For each sender, the last samples of the series that have stopped.
+    stops: BTreeMap<Labels, TimeRange>,
 }
 
 impl Pauses {
@@ -61,8 +108,16 @@ pub(super) struct Pause {
     pub(super) last_stop: i64,
 }
 
-fn is_in(outages: &Outages, sender: &Labels, time: i64) -> bool {
-    [sender, &Labels::empty()].into_iter().filter_map(|key| outages.get(key)).flatten().any(|one| one.contains(time))
+fn of_sender(outages: &Outages, sender: &Labels) -> Vec<TimeRange> {
+    [sender, &Labels::empty()].into_iter().filter_map(|key| outages.get(key)).flatten().copied().collect()
+}
+
+fn is_in(outages: &[TimeRange], time: i64) -> bool {
+    outages.iter().any(|one| one.contains(time))
+}
+
+fn include(all: &mut Option<TimeRange>, times: TimeRange) {
+    *all = Some(all.map_or(times, |all| all.union(times)));
 }
 
 impl Deliveries {
@@ -80,37 +135,37 @@ impl Deliveries {
         (senders, targets): (&BTreeMap<Key, SenderInfo>, &Targets<'_>),
         now: i64,
     ) -> BTreeMap<Key, Pause> {
-        let outages = self.recent_outages(now);
+        let recent = self.late.outages_after(now - ANNOUNCED_FOR);
+        let outages = self.times_of_stops(&recent);
         let mut pauses = self.pauses.lock();
-        let last_stop = outages.values().flatten().map(|times| times.maxt).max().unwrap_or(i64::MIN);
-        let may_change = !pauses.stops.is_empty() || last_stop > pauses.time - STOPPED_AFTER;
-        let is_due = may_change && !(0..SEARCH_INTERVAL).contains(&(now - pauses.time));
-        if is_due || outages != pauses.outages || slots != pauses.slots {
-            let mut stops = BTreeMap::new();
-            for stream in head.streams() {
-                let steady = senders.iter().filter(|(_, info)| info.is_steady).flat_map(|(key, _)| &targets[key]);
-                let own = steady.filter(|target| target.stream.external() == stream.external());
-                let scraped = HashSet::from_iter(own.map(|target| [target.job(), target.instance()]));
-                self.add_stops(&mut stops, (&stream, slots), &scraped, &outages, now);
-            }
-            for (sender, earlier) in pauses.stops.iter().filter(|_| slots == pauses.slots) {
-                let (kept, expired): (Vec<_>, Vec<_>) =
-                    earlier.iter().partition(|stop| is_in(&outages, sender, stop.0));
-                for stop in kept.into_iter().filter(|stop| self.keeps_stop(head, sender, stop, now)) {
-                    add(stops.entry(sender.clone()).or_default(), stop.clone());
-                }
-                if let Some((last, ..)) = expired.first().filter(|(last, ..)| now - last >= ANNOUNCED_FOR) {
-                    let last_sample = rfc3339_seconds(*last);
-                    tracing::warn!(%sender, last_sample, "series that have stopped in an outage are no longer expected");
-                }
-            }
-            *pauses = Pauses { stops, outages, slots, time: now };
+        if slots != pauses.slots {
+            *pauses = Pauses { slots, ..Pauses::default() };
         }
-        let describe = |(sender, stops): (&Labels, &BTreeSet<Stop>)| {
-            let missing = TimeRange::new(stops.first()?.0, i64::MAX);
-            Some(((sender.clone(), String::new()), Pause { missing, last_stop: stops.last()?.0 }))
+        // Each new gap moves the end of a wait. Another list for each of them would find ever later gaps in an irregular series.
+        let waits = recent.into_iter().filter(|(sender, _)| outages.contains_key(sender));
+        let waits = BTreeSet::from_iter(
+            waits.map(|(sender, outage)| (sender, outage.began, (!outage.has_left_gap()).then_some(outage.ended))),
+        );
+        let changed = BTreeSet::from_iter(waits.difference(&pauses.waits).map(|(sender, ..)| sender.clone()));
+        pauses.waits = waits;
+        if !changed.is_empty() {
+            self.list_series(&mut pauses, head, (senders, targets), &outages, &changed);
+        }
+        if !pauses.is_pass_unfinished
+            && (!changed.is_empty() || !(0..SEARCH_INTERVAL).contains(&(now - pauses.pass_began)))
+        {
+            pauses.pass += 1;
+            pauses.pass_began = now;
+            pauses.is_pass_unfinished = true;
+        }
+        if pauses.is_pass_unfinished {
+            self.read_series(&mut pauses, head, &outages, now);
+        }
+        let describe = |(sender, stops): (&Labels, &TimeRange)| {
+            let pause = Pause { missing: TimeRange::new(stops.mint, i64::MAX), last_stop: stops.maxt };
+            ((sender.clone(), String::new()), pause)
         };
-        let mut all = BTreeMap::from_iter(pauses.stops.iter().filter_map(describe));
+        let mut all = BTreeMap::from_iter(pauses.stops.iter().map(describe));
         for (sender, missing) in self.recent_gaps(now).into_iter().filter(|(sender, _)| !sender.is_empty()) {
             let pause = all.entry((sender, GAPS.to_owned())).or_insert(Pause { missing, last_stop: missing.mint });
             pause.missing = pause.missing.union(missing);
@@ -119,81 +174,140 @@ impl Deliveries {
         all
     }
 
-    /// Returns whether the stop of an earlier search still counts. Records the gap of a series that has gone on without its backlog.
-    fn keeps_stop(&self, head: &Head, sender: &Labels, (last, id, external): &Stop, now: i64) -> bool {
-        // After a long outage, the series leave the memory as soon as the bucket has returned.
-        let Some(stream) = head.stream(external).filter(|stream| stream.last_sample(id).is_some()) else { return true };
-        let samples = samples_of(&stream, id, TimeRange::new(last - MAX_INTERVAL, i64::MAX));
-        let times = || samples.timestamps.iter().chain(&samples.histogram_timestamps);
-        let interval = times().filter(|time| *time < last).max().map_or(MAX_INTERVAL, |previous| last - previous);
-        let next = times().filter(|time| *time > last).min();
-        let Some(next) = next.filter(|next| *next - last > interval + QUEUE_SPREAD) else { return false };
-        if self.backlogs.lock().contains_key(sender) {
-            return true;
-        }
-        // A request with the backlog may be on its way. It has to count as later than this end.
-        let ended = now - MIN_PAUSE;
-        let gap = PastOutage { around: (*last, *next), ended, ended_with_gap: now, ..PastOutage::default() };
-        self.late.watch_outage(Some(&self.without_shard(sender)), gap, now);
-        false
-    }
-
-    /// Returns the times that the last sample of such a series can have.
-    fn recent_outages(&self, now: i64) -> Outages {
+    /// Returns the times that the last sample before a pause or a gap can have.
+    fn times_of_stops(&self, outages: &[(Labels, PastOutage)]) -> Outages {
         let mut all = Outages::new();
         let backlogs = self.backlogs.lock();
-        for (sender, outage) in self.late.outages_after(now - ANNOUNCED_FOR) {
+        for (sender, outage) in outages {
             let (after, until) = outage.around;
             let last = match outage.is_awaited() {
-                true => backlogs.contains_key(&sender).then_some(i64::MAX),
+                true => backlogs.contains_key(sender).then_some(i64::MAX),
                 false if outage.was_given_up() => Some(outage.ended),
                 // The followed series have caught up. A job that has delivered up to the end of the outage may have ended since.
                 false => (until.saturating_sub(after) > MIN_PAUSE).then(|| until - QUEUE_SPREAD),
             };
             if let Some(last) = last {
-                all.entry(sender).or_default().push(TimeRange::new(after.saturating_sub(STOPPED_AFTER), last));
+                all.entry(sender.clone()).or_default().push(TimeRange::new(after.saturating_sub(STOPPED_AFTER), last));
             }
         }
         all
     }
 
-    /// Adds the series of a stream that have stopped in an outage. `scraped` has the `job` and `instance` of its steady targets.
-    fn add_stops(
+    /// Adds the series that have run in the outages of the `changed` senders.
+    fn list_series(
         &self,
-        stops: &mut BTreeMap<Labels, BTreeSet<Stop>>,
-        (stream, slots): (&Stream, Slots),
-        scraped: &HashSet<[&str; 2]>,
+        pauses: &mut Pauses,
+        head: &Head,
+        (senders, targets): (&BTreeMap<Key, SenderInfo>, &Targets<'_>),
         outages: &Outages,
-        now: i64,
+        changed: &BTreeSet<Labels>,
     ) {
-        let external = stream.external();
-        let is_of_agent = !scraped.is_empty() && self.has_replica_label(external);
-        let Some(times) = outages.values().flatten().copied().reduce(TimeRange::union).filter(|_| !is_of_agent) else {
-            return;
-        };
+        let is_of_all = changed.contains(&Labels::empty());
+        let first = outages.values().flatten().map(|times| times.mint).min().unwrap_or(i64::MAX);
         let is_result = self.results();
-        stream.each_stopped(times.intersect(TimeRange::new(i64::MIN, now - STOPPED_AFTER)), slots, |series| {
-            let target = ["job", "instance"].map(|name| series.get(name).unwrap_or_default());
-            // A ruler shows its own silence.
-            let is_of_ruler = |metric: &str| is_result(metric) || metric.starts_with("farview_rule_");
-            if series.has_ended() || scraped.contains(&target) || is_of_ruler(series.metric_name()) {
-                return;
+        // The `job` and `instance` of the steady targets, by their external labels.
+        let mut scraped = BTreeMap::<&Labels, HashSet<[&str; 2]>>::new();
+        for target in senders.iter().filter(|(_, info)| info.is_steady).flat_map(|(key, _)| &targets[key]) {
+            scraped.entry(target.stream.external()).or_default().insert([target.job(), target.instance()]);
+        }
+        for stream in head.streams() {
+            let external = stream.external();
+            let scraped = scraped.get(external);
+            let tenant = self.sender(external, std::iter::empty());
+            let is_of_agent = scraped.is_some() && self.has_replica_label(external);
+            if is_of_agent || !is_of_all && !changed.iter().any(|sender| sender.includes(&tenant)) {
+                continue;
             }
-            let sender = self.sender(external, series.pairs());
-            let last = series.range().maxt;
-            if is_in(outages, &sender, last) && (stops.len() < MAX_SENDERS || stops.contains_key(&sender)) {
-                add(stops.entry(sender).or_default(), (last, series.id(), external.clone()));
+            stream.each_stopped(TimeRange::new(first, i64::MAX), pauses.slots, |series| {
+                let target = ["job", "instance"].map(|name| series.get(name).unwrap_or_default());
+                // A ruler shows its own silence.
+                if series.has_ended()
+                    || scraped.is_some_and(|all| all.contains(&target))
+                    || is_result(series.metric_name())
+                {
+                    return;
+                }
+                let sender = self.sender(external, series.pairs());
+                let has_room = pauses.series.len() < MAX_SENDERS || pauses.series.contains_key(&sender);
+                let has_run = || of_sender(outages, &sender).iter().any(|times| times.overlaps(series.range()));
+                if has_room && (is_of_all || changed.contains(&sender)) && has_run() {
+                    let all = pauses.series.entry(sender).or_default().entry(external.clone()).or_default();
+                    all.entry(series.id()).or_insert(Unfinished {
+                        complete: series.range().maxt,
+                        interval: None,
+                        pass: None,
+                    });
+                }
+            });
+        }
+    }
+
+    /// Continues the current pass. Finds the series that have stopped, and records the gaps of those that have gone on.
+    fn read_series(&self, pauses: &mut Pauses, head: &Head, outages: &Outages, now: i64) {
+        let Pauses { series, stops, pass, is_pass_unfinished, .. } = pauses;
+        let mut reads = 0;
+        *is_pass_unfinished = false;
+        let earlier = std::mem::take(stops);
+        series.retain(|sender, streams| {
+            let outages = of_sender(outages, sender);
+            if outages.is_empty() {
+                if let Some(stops) = earlier.get(sender).filter(|stops| now - stops.mint >= ANNOUNCED_FOR) {
+                    let last_sample = rfc3339_seconds(stops.mint);
+                    tracing::warn!(%sender, last_sample, "series that have stopped in an outage are no longer expected");
+                }
+                return false;
             }
+            let has_backlog = self.backlogs.lock().contains_key(sender);
+            let mut stopped = None;
+            let mut gaps = None;
+            streams.retain(|external, all| {
+                let stream = head.stream(external);
+                all.retain(|id, series| {
+                    // A series that has left the memory stays as it was.
+                    let has_news = |stream: &&Stream| {
+                        stream.last_sample(id).is_some_and(|last| series.pass.is_none() || last != series.complete)
+                    };
+                    let progress = match stream.as_deref().filter(|_| series.pass != Some(*pass)).filter(has_news) {
+                        Some(stream) if reads < READS_PER_ROUND => {
+                            reads += 1;
+                            series.read(stream, id, &outages, *pass)
+                        }
+                        unread => {
+                            *is_pass_unfinished |= unread.is_some();
+                            Progress::Stopped
+                        }
+                    };
+                    // Only the arrival of samples that are over a minute late is noticed, and ends the info about a gap.
+                    let is_overdue = now - series.complete - series.interval.unwrap_or(0) >= MIN_PAUSE;
+                    match progress {
+                        Progress::Finished => return false,
+                        Progress::Gap(next) if is_overdue && !has_backlog => {
+                            include(&mut gaps, TimeRange::new(series.complete, next));
+                            return false;
+                        }
+                        _ if now - series.complete >= STOPPED_AFTER && is_in(&outages, series.complete) => {
+                            include(&mut stopped, TimeRange::new(series.complete, series.complete));
+                        }
+                        _ => {}
+                    }
+                    true
+                });
+                !all.is_empty()
+            });
+            stops.extend(stopped.map(|times| (sender.clone(), times)));
+            gaps.into_iter().for_each(|times| self.record_gap(sender, times, now));
+            !streams.is_empty()
         });
     }
-}
 
-/// Keeps the first stops, and the last one.
-fn add(all: &mut BTreeSet<Stop>, stop: Stop) {
-    all.insert(stop);
-    if all.len() > MAX_FOLLOWED {
-        let last = all.pop_last();
-        all.pop_last();
-        all.extend(last);
+    /// Records the times of the samples around the gaps of a sender, unless they are announced. `now` is in ms.
+    fn record_gap(&self, sender: &Labels, times: TimeRange, now: i64) {
+        if !self.recent_gaps(now).iter().any(|(other, known)| other == sender && known.union(times) == *known) {
+            // A request with the backlog may be on its way. It has to count as later than this end.
+            let ended = now - MIN_PAUSE;
+            let gap =
+                PastOutage { around: (times.mint, times.maxt), ended, ended_with_gap: now, ..PastOutage::default() };
+            self.late.watch_outage(Some(&self.without_shard(sender)), gap, now);
+        }
     }
 }

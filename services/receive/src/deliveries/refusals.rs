@@ -13,12 +13,12 @@
 //! could accept them. Its times are then a [past outage](super::past_outages), and the series that have stopped are a [pause](super::pauses).
 
 use super::past_outages::PastOutage;
-use super::targets::samples_of;
-use super::times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
+use super::targets::{median_interval, sample_times};
+use super::times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD, is_plausible};
 use super::{Deliveries, MAX_FOLLOWED, MAX_SENDERS, Sampled};
 use farview_head::record::{self, RecordWriter, SeriesId};
 use farview_head::{Head, SeriesRef, Stream};
-use farview_model::{Labels, Matcher, Slots, TimeRange, is_stale_nan};
+use farview_model::{Labels, Matcher, Slots, TimeRange};
 use farview_storeapi::{RefusedSamples, SenderInfo};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,14 +80,8 @@ impl Followed {
             return false;
         }
         let from = if is_first { i64::MIN } else { self.complete - 2 * MAX_INTERVAL };
-        let samples = samples_of(stream, id, TimeRange::new(from, i64::MAX));
-        let floats = samples.timestamps.iter().zip(&samples.values).map(|(time, value)| (*time, is_stale_nan(*value)));
-        let mut all = Vec::from_iter(floats.chain(samples.histogram_timestamps.iter().map(|time| (*time, false))));
-        all.retain(|(time, _)| is_plausible(*time));
-        all.sort_unstable();
-        let mut intervals = Vec::from_iter(all.array_windows().map(|[a, b]| b.0 - a.0));
-        intervals.sort_unstable();
-        self.interval = intervals.get(intervals.len().saturating_sub(1) / 2).copied().or(self.interval);
+        let all = sample_times(stream, id, TimeRange::new(from, i64::MAX));
+        self.interval = median_interval(&all).or(self.interval);
         if is_first {
             self.go_back(&all[..all.partition_point(|(time, _)| *time <= self.complete)]);
         }
@@ -411,9 +405,4 @@ impl Deliveries {
         }
         found
     }
-}
-
-/// Returns whether sums of a few such times cannot overflow.
-fn is_plausible(time: i64) -> bool {
-    time.unsigned_abs() < 1 << 60
 }

@@ -4,7 +4,7 @@
 //! over the slots of the receivers. So a member sees most targets although it has only some slots, and a series that is behind the others
 //! shows a queue that is stuck.
 
-use super::times::{MAX_INTERVAL, MAX_SKEW, MIN_PAUSE, QUEUE_SPREAD};
+use super::times::{MAX_INTERVAL, MAX_SKEW, MIN_PAUSE, QUEUE_SPREAD, is_plausible};
 use farview_head::record::SeriesId;
 use farview_head::{Selection, SeriesRef, Stream};
 use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange, is_stale_nan};
@@ -80,6 +80,23 @@ pub(super) fn samples_of(stream: &Stream, series: &SeriesId, range: TimeRange) -
         let _ = chunk.decode(range, &mut samples);
     }
     samples
+}
+
+/// Returns the times of the samples of a series in ms, in order. Each has whether it is a stale marker.
+pub(super) fn sample_times(stream: &Stream, series: &SeriesId, range: TimeRange) -> Vec<(i64, bool)> {
+    let samples = samples_of(stream, series, range);
+    let floats = samples.timestamps.iter().zip(&samples.values).map(|(time, value)| (*time, is_stale_nan(*value)));
+    let mut all = Vec::from_iter(floats.chain(samples.histogram_timestamps.iter().map(|time| (*time, false))));
+    all.retain(|(time, _)| is_plausible(*time));
+    all.sort_unstable();
+    all
+}
+
+/// Returns the usual time between two of some [`sample_times`], in ms.
+pub(super) fn median_interval(times: &[(i64, bool)]) -> Option<i64> {
+    let mut intervals = Vec::from_iter(times.array_windows().map(|[a, b]| b.0 - a.0));
+    intervals.sort_unstable();
+    intervals.get(intervals.len().saturating_sub(1) / 2).copied()
 }
 
 /// Returns the time of the last sample that is not from the future, if there is one. Times are in ms.

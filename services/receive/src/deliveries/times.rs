@@ -18,3 +18,8 @@ pub(super) const SCRAPE_TIMEOUT: i64 = 10_000;
 pub(super) const MAX_SKEW: i64 = 60_000;
 /// Time between two searches for interrupted series.
 pub(super) const SEARCH_INTERVAL: i64 = 5_000;
+
+/// Returns whether sums of a few such times cannot overflow.
+pub(super) fn is_plausible(time: i64) -> bool {
+    time.unsigned_abs() < 1 << 60
+}

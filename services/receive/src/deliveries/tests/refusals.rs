@@ -126,7 +126,7 @@ fn a_gap_that_stays_ends_a_backlog_after_two_minutes() {
         sender.arrived(second)
     };
     assert_eq!([200, 260, 310, 320].map(arrived), [Some(100), Some(100), Some(100), None]);
-    assert_eq!(sender.info(321).unwrap().pause(), Some(TimeRange::new(99_999, 199_000)));
+    assert_eq!(sender.info(321).unwrap().pause(), Some(TimeRange::new(99_999, 200_000)));
     sender.deliver("errors", 110..=330, 330);
     assert!(sender.arrived(330).is_some());
     assert_eq!(sender.info(331), None);
@@ -598,4 +598,47 @@ fn a_backlog_goes_on_behind_samples_that_were_dropped() {
         sender.send("errors", 200..=200 + step * 20);
         assert_eq!(sender.arrived(400 + step * 30), Some(100), "{step}");
     }
+}
+
+#[test]
+fn a_gap_in_a_series_that_was_not_followed_is_announced_until_its_samples_arrive() {
+    let sender = Refused::new(&["fast"], [101, 200]);
+    sender.send("fast", 100..=200);
+    // More series than one round reads have no gap. Others have begun in the outage, or had ended for a while.
+    (0..20_100).for_each(|number| drop(sender.send(&format!("steady_{number}"), 70..=200)));
+    sender.send("new", 180..=200);
+    sender.send("rare", 0..=90);
+    add(&sender.head, "rare", [100_000], f64::from_bits(STALE_NAN_BITS));
+    sender.send("rare", 190..=200);
+    sender.send("slow", 0..=110);
+    sender.send("slow", 160..=200);
+    sender.info(200);
+    assert_eq!(sender.info(201).unwrap().pause(), Some(TimeRange::new(99_999, 199_000)));
+    sender.deliver("slow", 120..=150, 202);
+    assert!(sender.arrived(202).is_some());
+    assert_eq!(sender.info(203), None);
+}
+
+#[test]
+fn later_gaps_of_an_irregular_series_do_not_prolong_an_outage() {
+    let sender = Refused::new(&["fast"], [101, 200]);
+    sender.send("rare", 0..=90);
+    let end_of_gap = |second: i64| {
+        sender.send("fast", 100..=second);
+        sender.send("rare", second - 30..=second);
+        sender.info(second)?.pause().map(|times| times.maxt / 1_000)
+    };
+    let ends = Vec::from_iter((200..4_000).step_by(70).map(end_of_gap));
+    assert_eq!((ends.iter().flatten().max(), ends.last()), (Some(&199), Some(&None)));
+}
+
+#[tokio::test]
+async fn a_ruler_has_no_backlog_after_a_time_without_receivers() {
+    let sender = Refused { head: Head::new(0), deliveries: restart(deliveries(), 0).await };
+    name_result(&sender.head, "level");
+    for metric in ["level", "ALERTS", "farview_rule_evaluated_timestamp_seconds", "farview_rule_catching_up"] {
+        sender.send(metric, 0..=90);
+    }
+    sender.deliveries.downtime.get_or_init(|| TimeRange::new(100_000, 200_000));
+    assert_eq!([200, 201, 400].map(|second| sender.info(second)), [None, None, None]);
 }
