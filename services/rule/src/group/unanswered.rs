@@ -34,6 +34,8 @@ const OVERDUE_AFTER: i64 = 30_000;
 const LAST_SCRAPE_WITHIN: i64 = 3 * 60_000;
 /// Maximum time for which an alert is kept after its series have resumed, in ms. Rates need two samples, and recorded series an evaluation.
 const MAX_GRACE: i64 = 2 * 60_000;
+/// Number of past evaluation times after which the series of a kept alert are searched again.
+const PAST_TIMES_PER_SEARCH: i64 = 10;
 /// Maximum number of later stops that one query compares with the scrapes.
 const MAX_COMPARED: usize = 32;
 /// The label with the position of a stop in that query.
@@ -84,6 +86,8 @@ pub(super) async fn keep(
     // With a long offset, the next scrapes have arrived. They show that a series has stopped before it is overdue, and so before its rate falls.
     let looks_ahead = |alert: &Alert| has_range && offset >= NOTICED_WITHIN && t - first_end(alert) <= OVERDUE_AFTER;
     let previous = scope.group().schedule.previous(t);
+    // The results of past times are read together. A search for each of them would be slow, and could find a backlog that they lack.
+    let skips_search = now() - t > NOTICED_WITHIN && t / scope.group().schedule.interval % PAST_TIMES_PER_SEARCH != 0;
     let senders = scope.shared.client.silent_agents.senders();
     for ((sender, since), is_ahead) in
         senders.iter().flat_map(|sender| [(sender.clone(), false), (sender.clone(), true)])
@@ -95,13 +99,11 @@ pub(super) async fn keep(
         let mut alerts = Vec::from_iter(doubtful.iter_mut().filter(|alert| {
             of_sender.matches(&alert.labels) && looks_ahead(alert) == is_ahead && !times(alert).is_empty()
         }));
-        // The results of past times are read together. A search for each of them would be slow, and could find a backlog that they lack.
-        let is_past = now() - t > NOTICED_WITHIN;
         // A search finds only the series that have stopped, not those that have gone on behind a gap.
         let end_of_gap = scope.shared.client.silent_agents.end_of_gap(&sender);
         let reads_gap = end_of_gap.is_some_and(|end| (t - offset).saturating_sub(rules.longest_range()) < end);
         alerts.retain_mut(|alert| {
-            let is_continued = is_past && alert.unanswered.as_ref().is_some_and(|(_, kept)| kept.maxt == previous);
+            let is_continued = skips_search && alert.unanswered.as_ref().is_some_and(|(_, kept)| kept.maxt == previous);
             let is_kept =
                 (is_continued || reads_gap && alert.state == AlertState::Firing) && !active.contains(&alert.labels);
             if is_kept {
