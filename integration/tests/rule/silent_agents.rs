@@ -153,6 +153,8 @@ async fn an_alert_goes_on_while_a_sender_without_up_pauses_after_an_outage() {
     assert!(inbox.named("Hot").iter().filter(|alert| is_paused(alert)).all(Received::is_firing));
     let answer = all.query("vllm:hot", &[]).await.unwrap();
     assert!(answer.warnings().is_empty() && format!("{answer:?}").contains("have not arrived after"), "{answer:?}");
+    let findings = all.get("/api/v1/doctor", &[("max_age", "0s")]).await.unwrap().json.to_string();
+    assert!(findings.contains("Alerts on that part do not end"), "{findings}");
 
     // It goes on without its backlog. With that, `Total` would still fire.
     push(&url, &[hot("paused", end + 75_000, end + 540_000, 0.0)]).await;
