@@ -15,6 +15,8 @@ const FILE: &str = "farview-added-labels.json";
 
 /// The first and the longest time between two [searches](History::find_tenant_label) with the results of one metric, in ms.
 const SEARCH_DELAYS: (i64, i64) = (5_000, 3_600_000);
+/// Time after the first search for which a result may not be visible yet, in ms. Meanwhile, a search that is needed has no delay.
+const VISIBLE_WITHIN: i64 = 60_000;
 /// Maximum number of results that a search compares.
 const MAX_COMPARED: usize = 50;
 
@@ -23,9 +25,21 @@ const MAX_COMPARED: usize = 50;
 pub(crate) struct TenantLabel {
     /// Its name in the results, and that of the added label.
     names: Option<(String, String)>,
-    /// The time of the next search and the delay before it in ms, by the metric, by whether several results were compared, and by
+    /// The times of the first and the next search in ms, by the metric, by whether several results were compared, and by
     /// whether these were needed.
     searches: BTreeMap<(String, bool, bool), (i64, i64)>,
+}
+
+impl TenantLabel {
+    /// Returns whether a search is due at a time in ms, and records it. The delays double.
+    fn is_search_due(&mut self, metric: &str, has_several: bool, is_needed: bool, now: i64) -> bool {
+        let (first, next) = self.searches.entry((metric.to_owned(), has_several, is_needed)).or_insert((now, now));
+        let is_due = *next <= now || is_needed && now - *first < VISIBLE_WITHIN;
+        if is_due {
+            *next = now + (now - *first).clamp(SEARCH_DELAYS.0, SEARCH_DELAYS.1);
+        }
+        is_due
+    }
 }
 
 /// Returns the names for [`TenantLabel`] if a result that was `sent` is `stored` with one of its own values in an added label.
@@ -141,7 +155,8 @@ impl History {
             let metric = first.labels.metric_name();
             let (own, others) = left.split_at(left.iter().take_while(|one| one.labels.metric_name() == metric).count());
             left = others;
-            if !self.is_search_due(metric, own.len() > 1, is_needed) || output.stored_labels(&first.labels).is_none() {
+            let is_due = self.tenant_label.lock().is_search_due(metric, own.len() > 1, is_needed, crate::clock::now());
+            if !is_due || output.stored_labels(&first.labels).is_none() {
                 continue;
             }
             let sent =
@@ -160,18 +175,6 @@ impl History {
                 self.tenant_label.lock().names = Some(names);
             }
         }
-    }
-
-    fn is_search_due(&self, metric: &str, has_several: bool, is_needed: bool) -> bool {
-        let now = crate::clock::now();
-        let searches = &mut self.tenant_label.lock().searches;
-        let (next, delay) = searches.entry((metric.to_owned(), has_several, is_needed)).or_default();
-        let is_due = *next <= now;
-        if is_due {
-            *delay = crate::clock::doubled(*delay, SEARCH_DELAYS.1).max(SEARCH_DELAYS.0);
-            *next = now + *delay;
-        }
-        is_due
     }
 
     fn read_added(&self) -> Labels {
@@ -193,5 +196,23 @@ impl History {
         {
             tracing::warn!(%error, "cannot save the labels of the stored results");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_before_the_first_result_was_visible_does_not_delay_a_needed_one() {
+        let due = |is_needed| {
+            let mut label = TenantLabel::default();
+            let seconds = [0, 1, 5, 59, 61, 118, 200];
+            Vec::from_iter(
+                seconds.into_iter().filter(|second| label.is_search_due("total", false, is_needed, second * 1_000)),
+            )
+        };
+        assert_eq!(due(true), [0, 1, 5, 59, 118]);
+        assert_eq!(due(false), [0, 5, 59, 118]);
     }
 }
