@@ -157,6 +157,28 @@ async fn the_time_with_thanos_is_found_by_the_alerts_of_another_pod() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_ruler_with_an_offset_catches_up_after_a_restart_without_its_receiver() {
+    let mut setup = Setup::start(json!([])).await;
+    let has_series = |answer: &Answer| !answer.vector().is_empty();
+    setup.ruler.kill().await.unwrap();
+    let path = setup.dir.path().join("first.rules");
+    let delayed = "groups: [{name: b, query_offset: 4s, rules: [{record: delayed, expr: vector(1)}, {alert: Late, expr: vector(1)}]}]";
+    std::fs::write(path, delayed).unwrap();
+    setup.ruler.restart().unwrap();
+    setup.receiver.until("count_over_time(delayed[1m]) > 3", &[], "results", has_series).await.unwrap();
+    setup.receiver.kill().await.unwrap();
+    let stopped = now() / 1_000;
+    arrival(&setup.inbox, "Late", (stopped + 8) * 1_000, Received::is_firing).await;
+    setup.ruler.kill().await.unwrap();
+    setup.ruler.restart().unwrap();
+    until("the ruler goes on", async || setup.ruler.log().contains("evaluating it meanwhile")).await;
+    arrival(&setup.inbox, "Late", now() + 2_000, Received::is_firing).await;
+    setup.receiver.restart().unwrap();
+    let all = format!("count_over_time(delayed[14s] @ {}) == 14", stopped + 9);
+    setup.query.until(&all, &[], "a result for each second", has_series).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn results_count_once_if_a_rule_gets_a_label_in_a_quick_restart() {
     let mut setup = Setup::start(json!([])).await;
     let path = setup.dir.path().join("first.rules");

@@ -92,7 +92,7 @@ impl History {
         Ok(false)
     }
 
-    /// Returns whether the group has stored alerts in a range in which no process of Farview has run.
+    /// Returns whether the group has stored alerts for evaluations in a range in which no process of Farview has run.
     async fn has_alerts_without_progress(
         &self,
         group: &GroupEntry,
@@ -104,19 +104,21 @@ impl History {
         let names = names_of(group, "alertname", |rule| rule.alerting.is_some());
         // Without labels, the alerts could be those of any Prometheus.
         let Some(names) = names.filter(|_| !own.is_empty() && range.mint < range.maxt) else { return Ok(false) };
-        let mut has_samples = async |matchers: Vec<Matcher>, since: i64| {
+        let mut has_samples = async |matchers: Vec<Matcher>, since: i64, offset: i64| {
             let text = format!(
                 "count(last_over_time({}[{}ms]))",
                 selector_text(&[&own[..], &matchers].concat()),
                 range.maxt - since
             );
-            let answer = self.client.query(Query::instant("restore", &text, range.maxt)).await?;
+            let answer = self.client.query(Query::instant("restore", &text, range.maxt - offset)).await?;
             missing.extend(answer.missing);
             Ok::<_, Failure>(!answer.samples.is_empty())
         };
         let marks = Vec::from_iter(any_of(METRIC_NAME, [EVALUATED, CATCHING_UP].into_iter()));
-        Ok(has_samples(vec![Matcher::equal(METRIC_NAME, ALERTS_FOR_STATE), names], range.mint).await?
-            && !has_samples(marks, range.mint - group.schedule.interval / 2).await?)
+        // Alerts are stored for an earlier time than their progress. Without the offset, those of this process would be in the range.
+        let alerts = vec![Matcher::equal(METRIC_NAME, ALERTS_FOR_STATE), names];
+        Ok(has_samples(alerts, range.mint, group.query_offset).await?
+            && !has_samples(marks, range.mint - group.schedule.interval / 2, 0).await?)
     }
 
     /// Returns whether a series of the last evaluation goes on at times that are not those of the group. Adds the sources that the
