@@ -36,9 +36,10 @@ impl SilentAgents {
         }
     }
 
-    /// Returns the end of the gap that the series of a sender have, in ms.
-    pub(crate) fn end_of_gap(&self, sender: &Pattern) -> Option<i64> {
-        self.0.lock().get(sender)?.until
+    /// Returns the end of the gap that the series of a sender have, in ms. A gap is filled if no answer has mentioned it since a query for
+    /// these series was `sent`.
+    pub(crate) fn end_of_gap(&self, sender: &Pattern, sent: Option<Instant>) -> Option<i64> {
+        self.0.lock().get(sender).filter(|silence| Some(silence.mentioned) >= sent)?.until
     }
 
     /// Returns the senders, each with the time up to which all of its agents have delivered, in ms.
@@ -46,5 +47,21 @@ impl SilentAgents {
         let mut all = self.0.lock();
         all.retain(|_, silence| silence.mentioned.elapsed() < REMEMBERED_FOR);
         all.iter().map(|(sender, silence)| (sender.clone(), silence.since)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_gap_does_not_count_for_a_later_query_whose_answer_has_not_mentioned_it() {
+        let agents = SilentAgents::default();
+        let info = MissingInput { complete_until: Some(1_000), ..MissingInput::of("west", "gap") };
+        let before = Instant::now();
+        agents.add(vec![(info.clone(), 9_000)]);
+        tokio::time::advance(Duration::from_secs(1)).await;
+        let ends = [None, Some(before), Some(Instant::now())].map(|sent| agents.end_of_gap(&info.pattern, sent));
+        assert_eq!(ends, [Some(9_000), Some(9_000), None]);
     }
 }

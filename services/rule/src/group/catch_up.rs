@@ -44,6 +44,11 @@ pub(super) enum CatchUpOutcome {
     Unavailable,
 }
 
+/// Returns whether a rule is evaluated for these times with one range query.
+fn has_range_query(entry: &RuleEntry, times: &[i64]) -> bool {
+    times.len() > MAX_INSTANT_STEPS && !entry.needs_instant_queries
+}
+
 /// Returns whether a series is that of `ALERTS` for a firing alert.
 fn is_of_firing(series: &Labels) -> bool {
     series.metric_name() == ALERTS && series.get(ALERT_STATE) == Some(AlertState::Firing.name())
@@ -80,7 +85,7 @@ impl RuleRun {
         scope.shared.output.wait_for_room().await;
         let Some((first, last)) = times.first().zip(times.last()) else { return Some(Vec::new()) };
         let inputs = inputs::of_past(scope, self.number, *first, *last);
-        if times.len() > MAX_INSTANT_STEPS && !entry.needs_instant_queries {
+        if has_range_query(entry, times) {
             let prepared = inputs.prepare(scope).await.ok()?;
             let query = Query::steps(
                 self.earlier(scope, times[0]).unwrap_or(&entry.rule.expr),
@@ -298,6 +303,7 @@ impl RuleRun {
         steps.extend((is_recording && ends_gap && until < cursor).then(|| with_affected(schedule.next(until))));
         let times: Vec<i64> = steps.iter().map(|(time, _)| *time).collect();
         let stored = Box::pin(self.stored_alerts(scope, &gap, &times)).await;
+        let sent = has_range_query(entry, &times).then(Instant::now);
         let answers = if stored.is_some() { self.answers(scope, &times).await } else { None };
         let Some((answers, stored)) = answers.zip(stored) else {
             let left = schedule.times(first, until).map(|time| (time, gap.affected.clone())).collect();
@@ -323,7 +329,9 @@ impl RuleRun {
             }
             let cx = scope.context(time);
             let output = match answer {
-                Ok(answer) => evaluate(&mut state, scope, self.number, time, answer.samples, &mut affected).await.ok(),
+                Ok(answer) => {
+                    evaluate(&mut state, scope, self.number, time, answer.samples, &mut affected, sent).await.ok()
+                }
                 Err(_) => None,
             };
             let mut samples = output.filter(|_| time >= first).unwrap_or_default().samples;

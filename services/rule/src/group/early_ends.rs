@@ -111,7 +111,7 @@ impl RuleRun {
         for (time, answer) in times.iter().zip(self.answers(scope, times).await.unwrap_or_default()) {
             let mut state = RuleState::new(Arc::clone(self.state.rule()));
             let samples = answer.map(|answer| answer.samples).unwrap_or_default();
-            drop(evaluate(&mut state, scope, self.number, *time, samples, &mut AffectedResults::default()).await);
+            drop(evaluate(&mut state, scope, self.number, *time, samples, &mut AffectedResults::default(), None).await);
             all.push(state.alerts().map(|alert| alert.labels.clone()).collect());
         }
         all

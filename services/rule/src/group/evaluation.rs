@@ -8,8 +8,10 @@ use farview_rules::{AffectedResults, EvalError, Output, RuleState, Sample, Strat
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// Applies the result of the rule `number` for the time `t` to `state`. If the query in a label lacks data, all results become `affected`.
+/// `sent` is the time of its query, unless that may have been shared with other rules.
 pub(super) async fn evaluate(
     state: &mut RuleState,
     scope: &Scope,
@@ -17,6 +19,7 @@ pub(super) async fn evaluate(
     t: i64,
     samples: Vec<Sample>,
     affected: &mut AffectedResults,
+    sent: Option<Instant>,
 ) -> Result<Output, EvalError> {
     if !unanswered::may_apply(state, scope, t) {
         return with_templates(state, scope, t, samples, affected).await;
@@ -25,7 +28,7 @@ pub(super) async fn evaluate(
     let mut next = state.clone();
     let output = Box::pin(with_templates(&mut next, scope, t, samples.clone(), affected)).await;
     if output.is_ok() {
-        let kept = Box::pin(unanswered::keep(state, &next, scope, number, t)).await;
+        let kept = Box::pin(unanswered::keep(state, &next, scope, number, t, sent)).await;
         if !kept.is_empty() {
             let marked = state.alerts().filter(|alert| kept.affects(&alert.labels));
             let mut marks = BTreeMap::from_iter(marked.map(|alert| (alert.labels.clone(), alert.unanswered.clone())));

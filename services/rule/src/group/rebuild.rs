@@ -137,7 +137,9 @@ impl RuleRun {
                 self.affected_by(scope, &Vec::from_iter(rebuild.outages.iter().filter(has_begun).cloned()));
             // The annotations come from the next evaluation, but the labels tell which alert it is.
             let output = match self.state.rule().has_label_queries() {
-                true => evaluate(&mut rebuild.state, scope, self.number, time, answer.samples, &mut affected).await,
+                true => {
+                    evaluate(&mut rebuild.state, scope, self.number, time, answer.samples, &mut affected, None).await
+                }
                 false => rebuild
                     .state
                     .evaluate_partly(&scope.context(time), answer.samples, &affected, &mut |_| Ok(Vec::new())),

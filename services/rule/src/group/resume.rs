@@ -247,7 +247,10 @@ impl RuleRun {
             else {
                 break;
             };
-            drop(evaluate(&mut then, scope, self.number, time, answer.samples, &mut AffectedResults::default()).await);
+            drop(
+                evaluate(&mut then, scope, self.number, time, answer.samples, &mut AffectedResults::default(), None)
+                    .await,
+            );
             match rule.alerting {
                 None => self.state.add_series(then.series().iter().cloned()),
                 Some(_) => self.state.refresh(&then),

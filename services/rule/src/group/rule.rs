@@ -462,7 +462,7 @@ impl RuleRun {
         let mut with_labels = affected.clone();
         let active = self.alerts_to_recheck(scope, t);
         let output = match result {
-            Ok(samples) => evaluate(&mut self.state, scope, self.number, t, samples, &mut with_labels)
+            Ok(samples) => evaluate(&mut self.state, scope, self.number, t, samples, &mut with_labels, None)
                 .await
                 .map_err(|error| error.to_string()),
             Err(error) => Err(error),

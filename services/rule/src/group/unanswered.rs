@@ -24,7 +24,7 @@ use farview_rules::{ALERTS, AffectedResults, Alert, Pattern, RuleState, Strategy
 use farview_storeapi::SenderInfo;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// Maximum time from an overdue scrape until answers mention the silence of its agent, in ms.
 pub(super) const NOTICED_WITHIN: i64 = 45_000;
@@ -57,13 +57,14 @@ pub(super) fn may_apply(state: &RuleState, scope: &Scope, t: i64) -> bool {
 }
 
 /// Returns the alerts that the evaluation of the rule `number` for the time `t` must not end, or that begin to fire on series which have
-/// stopped. Marks them in the state `before`.
+/// stopped. Marks them in the state `before`. See [`super::evaluation::evaluate`] for `sent`.
 pub(super) async fn keep(
     before: &mut RuleState,
     after: &RuleState,
     scope: &Scope,
     number: usize,
     t: i64,
+    sent: Option<Instant>,
 ) -> AffectedResults {
     let rules = Rules::behind(scope, number);
     let active = HashSet::<&Labels>::from_iter(after.alerts().map(|alert| &alert.labels));
@@ -100,7 +101,7 @@ pub(super) async fn keep(
             of_sender.matches(&alert.labels) && looks_ahead(alert) == is_ahead && !times(alert).is_empty()
         }));
         // A search finds only the series that have stopped, not those that have gone on behind a gap.
-        let end_of_gap = scope.shared.client.silent_agents.end_of_gap(&sender);
+        let end_of_gap = scope.shared.client.silent_agents.end_of_gap(&sender, sent);
         let reads_gap = end_of_gap.is_some_and(|end| (t - offset).saturating_sub(rules.longest_range()) < end);
         alerts.retain_mut(|alert| {
             let is_continued = skips_search && alert.unanswered.as_ref().is_some_and(|(_, kept)| kept.maxt == previous);
