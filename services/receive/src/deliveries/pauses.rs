@@ -12,7 +12,7 @@
 //! was in vain. The series of steady agents are an exception, because their scrapes show what is missing.
 
 use super::past_outages::PastOutage;
-use super::targets::{Key, Targets, median_interval, sample_times};
+use super::targets::{Key, Targets, is_regular, median_interval, sample_times};
 use super::times::{MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD, SEARCH_INTERVAL};
 use super::{Deliveries, MAX_SENDERS};
 use farview_head::record::SeriesId;
@@ -64,7 +64,8 @@ impl Unfinished {
         if let Some((first, _)) = new.first().filter(|_| is_first) {
             self.complete = *first;
         }
-        let longest = self.interval.unwrap_or(MAX_INTERVAL) + QUEUE_SPREAD;
+        let longest =
+            self.interval.filter(|usual| is_regular(&all, *usual)).map_or(i64::MAX, |usual| usual + QUEUE_SPREAD);
         let mut has_ended = false;
         for &(time, is_end) in new {
             if !has_ended && time - self.complete > longest && is_in(outages, self.complete) {
@@ -82,7 +83,7 @@ impl Unfinished {
 pub(super) struct Pauses {
     /// By their sender, and then by their external labels.
     series: BTreeMap<Labels, BTreeMap<Labels, BTreeMap<SeriesId, Unfinished>>>,
-    /// The waits for which the series were listed, each with its sender, its beginning and its end in ms.
+    /// The waits for which the series were listed, each with its sender, its beginning and its end in ms. One that has left a gap has no end.
     waits: BTreeSet<(Labels, i64, Option<i64>)>,
     slots: Slots,
     /// The number of the current pass over the series, and its beginning in ms.
@@ -141,12 +142,16 @@ impl Deliveries {
         if slots != pauses.slots {
             *pauses = Pauses { slots, ..Pauses::default() };
         }
-        // Each new gap moves the end of a wait. Another list for each of them would find ever later gaps in an irregular series.
         let waits = recent.into_iter().filter(|(sender, _)| outages.contains_key(sender));
         let waits = BTreeSet::from_iter(
             waits.map(|(sender, outage)| (sender, outage.began, (!outage.has_left_gap()).then_some(outage.ended))),
         );
-        let changed = BTreeSet::from_iter(waits.difference(&pauses.waits).map(|(sender, ..)| sender.clone()));
+        // A gap prolongs its outage. Another list for it would have the jobs that have ended meanwhile.
+        let is_known = |sender: &Labels, began: i64| {
+            pauses.waits.iter().any(|known| known.0 == *sender && known.1 == began || known.0.is_empty() && began == 0)
+        };
+        let changed = waits.difference(&pauses.waits).filter(|wait| wait.2.is_some() || !is_known(&wait.0, wait.1));
+        let changed = BTreeSet::from_iter(changed.map(|(sender, ..)| sender.clone()));
         pauses.waits = waits;
         if !changed.is_empty() {
             self.list_series(&mut pauses, head, (senders, targets), &outages, &changed);
@@ -278,11 +283,12 @@ impl Deliveries {
                         }
                     };
                     // Only the arrival of samples that are over a minute late is noticed, and ends the info about a gap.
-                    let is_overdue = now - series.complete - series.interval.unwrap_or(0) >= MIN_PAUSE;
+                    let first_missing = series.complete + series.interval.unwrap_or(0);
+                    let is_overdue = now - first_missing >= MIN_PAUSE;
                     match progress {
                         Progress::Finished => return false,
                         Progress::Gap(next) if is_overdue && !has_backlog => {
-                            include(&mut gaps, TimeRange::new(series.complete, next));
+                            include(&mut gaps, TimeRange::new(first_missing - 1, next));
                             return false;
                         }
                         _ if now - series.complete >= STOPPED_AFTER && is_in(&outages, series.complete) => {
@@ -300,7 +306,7 @@ impl Deliveries {
         });
     }
 
-    /// Records the times of the samples around the gaps of a sender, unless they are announced. `now` is in ms.
+    /// Records the times of the gaps of a sender, unless they are announced. `now` is in ms.
     fn record_gap(&self, sender: &Labels, times: TimeRange, now: i64) {
         if !self.recent_gaps(now).iter().any(|(other, known)| other == sender && known.union(times) == *known) {
             // A request with the backlog may be on its way. It has to count as later than this end.

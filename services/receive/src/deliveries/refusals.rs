@@ -13,7 +13,7 @@
 //! could accept them. Its times are then a [past outage](super::past_outages), and the series that have stopped are a [pause](super::pauses).
 
 use super::past_outages::PastOutage;
-use super::targets::{median_interval, sample_times};
+use super::targets::{is_regular, median_interval, sample_times};
 use super::times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD, is_plausible};
 use super::{Deliveries, MAX_FOLLOWED, MAX_SENDERS, Sampled};
 use farview_head::record::{self, RecordWriter, SeriesId};
@@ -42,6 +42,7 @@ struct Followed {
     /// Its last sample when it was last read, and the usual time between two of its samples.
     last: Option<i64>,
     interval: Option<i64>,
+    is_regular: bool,
     /// The shortest delay with which it has been complete.
     shortest_delay: i64,
     /// The age of its first refused sample, if this member has refused it. Its usual delay is at most that long.
@@ -64,6 +65,7 @@ impl Followed {
             beyond_gap: 0,
             last: None,
             interval: None,
+            is_regular: true,
             shortest_delay: i64::MAX,
             first_delay: None,
             has_ended: false,
@@ -82,6 +84,7 @@ impl Followed {
         let from = if is_first { i64::MIN } else { self.complete - 2 * MAX_INTERVAL };
         let all = sample_times(stream, id, TimeRange::new(from, i64::MAX));
         self.interval = median_interval(&all).or(self.interval);
+        self.is_regular = self.interval.is_none_or(|interval| is_regular(&all, interval));
         if is_first {
             self.go_back(&all[..all.partition_point(|(time, _)| *time <= self.complete)]);
         }
@@ -103,7 +106,7 @@ impl Followed {
     /// Begins at one of its `earlier` samples, each with whether it is a stale marker. The time of a resumed backlog is between two samples.
     /// And another process may have refused older samples, which leaves a gap shortly before the refused ones.
     fn go_back(&mut self, earlier: &[(i64, bool)]) {
-        let Some(interval) = self.interval else { return };
+        let Some(interval) = self.interval.filter(|_| self.is_regular) else { return };
         let mut next = self.refused.mint;
         for &(time, _) in earlier.iter().rev().take_while(|(_, is_end)| !is_end) {
             let is_gap = next - time > interval + interval / 2;
@@ -126,7 +129,8 @@ impl Followed {
             complete if complete >= last_refusal => interval + QUEUE_SPREAD,
             _ => interval + interval / 2,
         };
-        lacks_refused || self.interval.is_some_and(|interval| time - self.complete > longest(interval))
+        lacks_refused
+            || self.is_regular && self.interval.is_some_and(|interval| time - self.complete > longest(interval))
     }
 
     /// Returns the time up to which it needs samples to cover the refusals of its sender. Each series has its own usual delay.
@@ -359,7 +363,7 @@ impl Deliveries {
         // Just after the beginning of a failure, its series would count as caught up.
         for (sender, backlog) in backlogs.iter_mut().filter(|(_, backlog)| backlog.is_resumed && !is_blocked) {
             let first = backlog.arrived_until + 1;
-            for (id, external) in self.running_series(sender, head, slots, first - MAX_INTERVAL) {
+            for (id, external) in self.running_series(sender, head, slots, first) {
                 // It may have had its last refused sample an interval before the others.
                 let refused = TimeRange::new(first, (backlog.refused.until - MIN_PAUSE).max(first));
                 backlog.follow(id, Followed::new(external, None, refused));
@@ -388,8 +392,8 @@ impl Deliveries {
         });
     }
 
-    /// Returns some series of a sender that have a sample from a time on, in ms, and no stale marker. Each has its external labels.
-    fn running_series(&self, sender: &Labels, head: &Head, slots: Slots, since: i64) -> Vec<(SeriesId, Labels)> {
+    /// Returns some series of a sender that were still running at a time, in ms, or have begun since. Each has its external labels.
+    fn running_series(&self, sender: &Labels, head: &Head, slots: Slots, time: i64) -> Vec<(SeriesId, Labels)> {
         let mut found = Vec::new();
         for stream in head.streams() {
             let external = stream.external();
@@ -398,8 +402,15 @@ impl Deliveries {
             }
             let own = self.sender_labels.iter().flatten().filter(|name| external.get(name).is_none());
             let matchers = Vec::from_iter(own.map(|name| Matcher::equal(name, sender.get(name).unwrap_or_default())));
-            let selection = stream.select(&matchers, TimeRange::new(since, i64::MAX), slots);
-            let is_running = |series: &SeriesRef<'_>| !series.has_ended() && !self.is_result(series.metric_name());
+            let selection = stream.select(&matchers, TimeRange::new(time - MAX_INTERVAL, i64::MAX), slots);
+            let had_stopped = |series: &SeriesRef<'_>| {
+                let silence = time - series.range().maxt;
+                let interval = || median_interval(&sample_times(&stream, &series.id(), TimeRange::ALL));
+                silence > MIN_PAUSE && interval().is_some_and(|interval| silence > interval + MIN_PAUSE)
+            };
+            let is_running = |series: &SeriesRef<'_>| {
+                !series.has_ended() && !self.is_result(series.metric_name()) && !had_stopped(series)
+            };
             let running = selection.iter().filter(is_running).take(MAX_FOLLOWED);
             found.extend(running.map(|series| (series.id(), external.clone())));
         }

@@ -99,6 +99,12 @@ pub(super) fn median_interval(times: &[(i64, bool)]) -> Option<i64> {
     intervals.get(intervals.len().saturating_sub(1) / 2).copied()
 }
 
+/// Returns whether nearly all of some [`sample_times`] have this `interval`, in ms. The gaps of other series do not show missing samples.
+pub(super) fn is_regular(times: &[(i64, bool)], interval: i64) -> bool {
+    let unusual = times.array_windows().filter(|[a, b]| !a.1 && (b.0 - a.0 - interval).abs() > interval / 4).count();
+    unusual <= 1 + times.len() / 5
+}
+
 /// Returns the time of the last sample that is not from the future, if there is one. Times are in ms.
 fn last_until(stream: &Stream, series: SeriesRef<'_>, now: i64) -> i64 {
     let last = series.range().maxt;

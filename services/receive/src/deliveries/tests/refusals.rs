@@ -218,7 +218,7 @@ async fn a_pause_becomes_a_gap_if_the_sender_goes_on_without_its_backlog() {
     let sender = Refused::new(&["errors"], [101, 200]);
     assert_eq!([200, 320].map(|second| sender.paused(second)), [None, Some(90)]);
     sender.deliver("errors", 400..=400, 400);
-    let gap = Some(TimeRange::new(90_000, 400_000));
+    let gap = Some(TimeRange::new(99_999, 400_000));
     assert_eq!(sender.info(400).unwrap().pause(), gap);
     let sender = Refused { deliveries: restart(sender.deliveries, 410_000).await, ..sender };
     sender.deliver("errors", 410..=420, 420);
@@ -620,16 +620,40 @@ fn a_gap_in_a_series_that_was_not_followed_is_announced_until_its_samples_arrive
 }
 
 #[test]
-fn later_gaps_of_an_irregular_series_do_not_prolong_an_outage() {
+fn an_irregular_series_has_no_gap() {
+    for is_followed in [false, true] {
+        let sender = Refused { head: Head::new(0), deliveries: deliveries() };
+        let seconds = [0, 10, 40, 50, 70, 100, 110, 180, 190, 200];
+        let rare = add(&sender.head, "rare", seconds.map(|second| second * 1_000), 1.0);
+        let refused = if is_followed { rare } else { sender.send("fast", 0..=200) };
+        let refused = [Sampled { times: TimeRange::new(100_000, 100_000), ..refused }];
+        [101_000, 200_000].into_iter().for_each(|now| sender.deliveries.note_backlog(&refused, Slots::ALL, now));
+        assert_eq!([200, 206, 270].map(|second| sender.info(second)), [None, None, None], "{is_followed}");
+    }
+}
+
+#[test]
+fn a_gap_does_not_make_a_pause_of_the_jobs_that_have_ended_before_or_after_the_outage() {
     let sender = Refused::new(&["fast"], [101, 200]);
-    sender.send("rare", 0..=90);
-    let end_of_gap = |second: i64| {
+    sender.send("before", 0..=10);
+    sender.send("slow", 0..=90);
+    for second in (200..=600).step_by(10) {
         sender.send("fast", 100..=second);
-        sender.send("rare", second - 30..=second);
-        sender.info(second)?.pause().map(|times| times.maxt / 1_000)
-    };
-    let ends = Vec::from_iter((200..4_000).step_by(70).map(end_of_gap));
-    assert_eq!((ends.iter().flatten().max(), ends.last()), (Some(&199), Some(&None)));
+        sender.send("after", 0..=second.min(300));
+        sender.send("slow", 400..=second);
+        sender.info(second);
+    }
+    let announced = sender.deliveries.announced(Slots::ALL).unwrap();
+    assert_eq!(Vec::from_iter(announced.iter().filter_map(SenderInfo::pause)), [TimeRange::new(99_999, 400_000)]);
+}
+
+#[test]
+fn a_late_backlog_does_not_wait_for_a_job_that_had_ended_before_the_outage() {
+    let sender = Refused::new(&["errors"], [101, 200]);
+    sender.send("ended", 0..=20);
+    assert_eq!([200, 320].map(|second| sender.arrived(second).is_some()), [true, false]);
+    sender.deliver("errors", 100..=400, 400);
+    assert_eq!([400, 401].map(|second| sender.arrived(second).is_some()), [true, false]);
 }
 
 #[tokio::test]
