@@ -231,7 +231,7 @@ impl GroupRun {
             delay = doubled(delay, (interval / 3).clamp(RETRY_DELAYS.0, longest));
         }
         // The stored results are newer than the file if another member has had the group.
-        self.scope.shared.checkpoint.take(self.scope.group());
+        self.scope.shared.checkpoint.take(&self.scope.board.book, self.scope.group());
         self.rules.iter_mut().for_each(|rule| rule.begin(&self.scope));
         drop(timeout(duration(MAX_REACH_WAIT), Box::pin(self.wait_until_reached())).await);
     }
@@ -250,7 +250,7 @@ impl GroupRun {
     /// Continues the alerts that were firing in the previous process on this machine, or else in another member when the bucket failed.
     async fn resume_last_known(&mut self) {
         let group = self.scope.group();
-        let mut saved = self.scope.shared.checkpoint.take(group);
+        let mut saved = self.scope.shared.checkpoint.take(&self.scope.board.book, group);
         let is_from_journal = saved.states.is_empty();
         if is_from_journal {
             saved = self.scope.shared.history.last_known_alerts(group).await.unwrap_or_default();
