@@ -139,14 +139,14 @@ impl Followed {
     }
 
     /// Returns for how long it is awaited without progress, unless it has caught up. The later results of a rule wait for the end of this
-    /// backlog, so they are not awaited.
+    /// backlog, so they are not awaited. The refused ones get little time, because a ruler that has restarted waits with them too.
     fn patience(&self, is_result: bool, outage_until: i64, now: i64) -> Option<i64> {
         let delay = now - self.complete - self.interval.unwrap_or(0);
         let is_waiting = self.is_unanswered && self.complete <= self.refused.maxt;
         if self.has_ended && self.last == Some(self.complete) {
             None
         } else if is_result {
-            (self.last < Some(self.refused.maxt)).then_some(DROPPED_AFTER)
+            (self.last < Some(self.refused.maxt)).then_some(IDLE_FOR)
         } else if is_waiting || self.after_gap.is_some() || self.complete < outage_until.max(self.refused.maxt) {
             Some(DROPPED_AFTER)
         } else {
