@@ -40,6 +40,7 @@ mod targets;
 mod times;
 mod twins;
 mod unseen;
+mod visibility;
 mod waits;
 
 use crate::config::TenantFlags;
@@ -70,6 +71,7 @@ use targets::{Key, ScrapeSeries, Target, Targets};
 use times::{MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD, SEARCH_INTERVAL};
 use twins::{AwaitedTwin, Twins};
 use unseen::Unseen;
+use visibility::LateSenders;
 use waits::Waits;
 
 /// The labels of `up` that tell servers with different targets apart.
@@ -127,6 +129,9 @@ pub(crate) struct Deliveries {
     /// Whether a round has announced the backlogs that were outstanding at the start.
     has_taken_over: AtomicBool,
     has_followed_downtime: AtomicBool,
+    /// Whether the receivers have other members. Queries then get samples with a [delay](visibility).
+    pub(crate) has_peers: AtomicBool,
+    late_senders: Mutex<LateSenders>,
     bucket: Mutex<BucketState>,
     old_samples: Mutex<OldSamples>,
     pauses: Mutex<Pauses>,
@@ -319,6 +324,9 @@ impl Deliveries {
             }
         }
         self.add_other_tenants(&mut senders);
+        if self.has_peers.load(Ordering::Relaxed) {
+            self.late_senders.lock().delay_progress(&mut senders, now);
+        }
         *self.announced.lock() = (senders.values().cloned().chain(of_rulers).collect(), slots);
         self.has_taken_over.fetch_or(takes_over, Ordering::Release);
         // A ruler that learns of a backlog must also learn that a part of it is outstanding.

@@ -18,6 +18,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use scopeguard::ScopeGuard;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -173,6 +174,8 @@ impl Receiver {
         let has_trouble = self.journal.has_trouble() || self.deliveries.late.has_failed();
         let is_blocked = has_trouble && self.step_aside.aside_without(Kind::Bucket).is_none();
         self.deliveries.follow_bucket(is_blocked, self.journal.head(), slots, self.journal.now());
+        let has_peers = self.journal.counted_slots() != Slots::ALL;
+        self.deliveries.has_peers.store(has_peers, Ordering::Relaxed);
         self.deliveries.round(self.journal.head(), slots, self.journal.now());
     }
 

@@ -1036,3 +1036,16 @@ fn the_backlog_of_one_of_many_agents_is_late_for_a_member_with_some_slots() {
         assert_eq!(late_minutes(&deliveries), [[30, 38]], "{first}");
     }
 }
+
+#[test]
+fn with_several_members_a_silent_sender_returns_only_when_queries_get_its_scrapes() {
+    let head = Head::new(0);
+    let deliveries = Deliveries { has_peers: true.into(), ..deliveries() };
+    let last_scrape = |now| announced(&deliveries, &head, now).unwrap().last_scrape.map(|time| time / MINUTE);
+    add(&head, "up", minutes(0..=20), 1.0);
+    assert_eq!([20, 30].map(|minute| last_scrape(minute * MINUTE)), [Some(20); 2]);
+    add(&head, "up", minutes(21..=30), 1.0);
+    assert_eq!([1_000, 4_000, 5_000].map(|delay| last_scrape(30 * MINUTE + delay)), [Some(20), Some(20), Some(30)]);
+    add(&head, "up", minutes(31..=31), 1.0);
+    assert_eq!(last_scrape(31 * MINUTE), Some(31));
+}

@@ -666,3 +666,20 @@ async fn a_ruler_has_no_backlog_after_a_time_without_receivers() {
     sender.deliveries.downtime.get_or_init(|| TimeRange::new(100_000, 200_000));
     assert_eq!([200, 201, 400].map(|second| sender.info(second)), [None, None, None]);
 }
+
+#[test]
+fn the_refused_results_of_a_ruler_that_has_restarted_are_awaited_only_briefly() {
+    let sender = Refused::new(&["level"], [101, 200]);
+    name_result(&sender.head, "level");
+    assert_eq!([201, 219].map(|second| sender.arrived(second)), [Some(100); 2]);
+    assert_eq!([220, 400].map(|second| sender.info(second)), [None, None]);
+}
+
+#[test]
+fn with_several_members_a_backlog_ends_only_when_queries_get_it() {
+    let sender = Refused::new(&["errors"], [101, 200]);
+    sender.deliveries.has_peers.store(true, Ordering::Relaxed);
+    assert_eq!(sender.arrived(200), Some(100));
+    sender.deliver("errors", 100..=200, 201);
+    assert_eq!([201, 204, 205].map(|second| sender.arrived(second)), [Some(100), Some(100), None]);
+}
