@@ -104,6 +104,32 @@ async fn a_provisional_result_has_the_tenant_under_which_it_is_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_alert_on_provisional_results_is_pending_from_a_time_that_the_ruler_has_missed() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = start_all(dir, &["--no-farview.compaction"]).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = "{record: flags, expr: count by (cluster) (flag)}, {record: total, expr: sum(flags)},
+        {alert: Chained, expr: total > 0, for: 1h}, {alert: Direct, expr: count(flag) > 0, for: 1h}";
+    let mut ruler = remote_ruler(dir, rules, &all, &url, &inbox).await;
+    let has_series = |answer: &Answer| !answer.vector().is_empty();
+    push_zeros(&url, &[("up", "west")], Vec::from_iter((10..40).rev().map(|minutes| now() - minutes * 60_000))).await;
+    let gap = "farview_rule_evaluated_timestamp_seconds{rule='total'}";
+    all.until(gap, &[], "results that wait", has_series).await.unwrap();
+    ruler.kill().await.unwrap();
+    let began = now() + 1_000;
+    push_zeros(&url, &[("flag", "east")], vec![began]).await;
+    farview_testkit::until("the ruler has missed some times", async || now() > began + 5_000).await;
+    ruler.restart().unwrap();
+    ruler.ready().await.unwrap();
+    let start = async |name| super::shown_rule(&ruler, name).await["alerts"][0]["activeAt"].clone();
+    for name in ["Direct", "Chained"] {
+        farview_testkit::until("the alert is pending", async || start(name).await.is_string()).await;
+    }
+    assert_eq!(start("Chained").await, start("Direct").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_alert_begins_and_survives_a_restart_although_its_recorded_series_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();

@@ -194,9 +194,13 @@ pub(super) fn of_past(scope: &Scope, reader: usize, first: i64, last: i64) -> In
 fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option<i64>) -> Inputs {
     let entry = &scope.board.book.rules[reader];
     let reach = entry.reach;
-    let is_rebuilding = scope.board.rules[reader].as_ref().is_some_and(|status| status.lock().is_rebuilding);
+    // An alert may have begun at the times that this process evaluates first. A fill repeats times, and waits for their data.
+    let is_first_evaluation = scope.board.rules[reader].as_ref().is_some_and(|status| {
+        let status = status.lock();
+        status.is_rebuilding || status.cursor.is_some_and(|cursor| first > Some(cursor))
+    });
     // The other strategies would store what they derive from provisional results, or never use it.
-    let takes_provisional = (is_present || is_rebuilding) && scope.group().strategy == Strategy::Auto;
+    let takes_provisional = (is_present || is_first_evaluation) && scope.group().strategy == Strategy::Auto;
     let is_read = !entry.producers.is_empty() || !entry.followers.is_empty();
     let is_output_behind = is_read && scope.shared.output.is_behind();
     let is_complete = is_output_behind && !entry.reads_unknown_rules;
