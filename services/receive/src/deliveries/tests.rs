@@ -1049,3 +1049,14 @@ fn with_several_members_a_silent_sender_returns_only_when_queries_get_its_scrape
     add(&head, "up", minutes(31..=31), 1.0);
     assert_eq!(last_scrape(31 * MINUTE), Some(31));
 }
+
+#[test]
+fn with_several_members_a_slow_round_does_not_hasten_the_return_of_a_sender() {
+    let head = Head::new(0);
+    let deliveries = Deliveries { has_peers: true.into(), ..deliveries() };
+    let last_scrape = |now| announced(&deliveries, &head, now).unwrap().last_scrape.map(|time| time / MINUTE);
+    add(&head, "up", minutes(0..=20), 1.0);
+    assert_eq!([20, 30].map(|minute| last_scrape(minute * MINUTE)), [Some(20); 2]);
+    add(&head, "up", minutes(21..=30), 1.0);
+    assert_eq!([8_000, 11_000, 12_000].map(|delay| last_scrape(30 * MINUTE + delay)), [Some(20), Some(20), Some(30)]);
+}
