@@ -36,7 +36,7 @@ type Outages = BTreeMap<Labels, Vec<TimeRange>>;
 
 /// A series that has not passed the outages of its sender. Times are in ms.
 struct Unfinished {
-    /// The time up to which it has no gap. Before the first read, that of its last sample.
+    /// The time up to which it has no gap. Before the first read, that of its last sample, or the maximum if it has ended.
     complete: i64,
     interval: Option<i64>,
     /// The pass in which its samples were last read.
@@ -226,10 +226,7 @@ impl Deliveries {
             stream.each_stopped(TimeRange::new(first, i64::MAX), pauses.slots, |series| {
                 let target = ["job", "instance"].map(|name| series.get(name).unwrap_or_default());
                 // A ruler shows its own silence.
-                if series.has_ended()
-                    || scraped.is_some_and(|all| all.contains(&target))
-                    || is_result(series.metric_name())
-                {
+                if scraped.is_some_and(|all| all.contains(&target)) || is_result(series.metric_name()) {
                     return;
                 }
                 let sender = self.sender(external, series.pairs());
@@ -237,11 +234,9 @@ impl Deliveries {
                 let has_run = || of_sender(outages, &sender).iter().any(|times| times.overlaps(series.range()));
                 if has_room && (is_of_all || changed.contains(&sender)) && has_run() {
                     let all = pauses.series.entry(sender).or_default().entry(external.clone()).or_default();
-                    all.entry(series.id()).or_insert(Unfinished {
-                        complete: series.range().maxt,
-                        interval: None,
-                        pass: None,
-                    });
+                    // A series with a stale marker has not stopped, but it can have a gap.
+                    let complete = if series.has_ended() { i64::MAX } else { series.range().maxt };
+                    all.entry(series.id()).or_insert(Unfinished { complete, interval: None, pass: None });
                 }
             });
         }
@@ -283,7 +278,7 @@ impl Deliveries {
                         }
                     };
                     // Only the arrival of samples that are over a minute late is noticed, and ends the info about a gap.
-                    let first_missing = series.complete + series.interval.unwrap_or(0);
+                    let first_missing = series.complete.saturating_add(series.interval.unwrap_or(0));
                     let is_overdue = now - first_missing >= MIN_PAUSE;
                     match progress {
                         Progress::Finished => return false,

@@ -620,6 +620,19 @@ fn a_gap_in_a_series_that_was_not_followed_is_announced_until_its_samples_arrive
 }
 
 #[test]
+fn a_gap_is_announced_although_its_series_has_ended_since() {
+    for (resumed, pause) in [(120, None), (160, Some(TimeRange::new(99_999, 199_000)))] {
+        let sender = Refused::new(&["fast"], [101, 200]);
+        sender.send("fast", 100..=200);
+        sender.send("ended", 0..=110);
+        sender.send("ended", resumed..=180);
+        add(&sender.head, "ended", [190_000], f64::from_bits(STALE_NAN_BITS));
+        sender.info(200);
+        assert_eq!(sender.info(201).and_then(|info| info.pause()), pause);
+    }
+}
+
+#[test]
 fn an_irregular_series_has_no_gap() {
     for is_followed in [false, true] {
         let sender = Refused { head: Head::new(0), deliveries: deliveries() };
