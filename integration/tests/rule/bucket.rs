@@ -230,11 +230,15 @@ pub(super) async fn ruler_over(query: &Farview, dir: &std::path::Path, rules: &s
 async fn a_ruler_without_its_bucket_finds_the_alerts_of_a_silent_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
-    let (all, _) = silent_cluster(dir).await;
+    let (all, url) = silent_cluster(dir).await;
+    // This incident has ended with the last scrape but one.
+    let labels = Labels::from_pairs([("__name__", "flag"), ("cluster", "west")]);
+    let timestamps = Vec::from_iter([12, 11].map(|minutes| now() - minutes * 60_000));
+    push(&url, &[Series { labels, values: vec![1.0, 0.0], timestamps, ..Series::default() }]).await;
     let server = S3Server::start(dir).await.unwrap();
     server.inject(|_, _| Some(Fault::Refuse(503, None)));
     let inbox = Inbox::start(None).await.unwrap();
-    let rules = "groups: [{name: a, interval: 5s, rules: [{alert: Down, expr: up == 0, for: 2m},
+    let rules = "groups: [{name: a, interval: 5s, rules: [{alert: Ended, expr: flag == 1}, {alert: Down, expr: up == 0, for: 2m},
         {record: 'cluster:up', expr: sum by (cluster) (up)}, {alert: Recorded, expr: 'cluster:up == 0'}]},
         {name: b, interval: 5s, partial_response_strategy: abort, rules: [{alert: Strict, expr: up == 0}]}]";
     let mut args = rule_arguments(dir, rules, &inbox);
@@ -248,6 +252,8 @@ async fn a_ruler_without_its_bucket_finds_the_alerts_of_a_silent_cluster() {
     for name in ["Down", "Recorded", "Strict"] {
         assert_eq!(arrival(&inbox, name, 0, Received::is_firing).await.labels["cluster"], "west");
     }
+    arrival(&inbox, "Down", now(), Received::is_firing).await;
+    assert!(!inbox.named("Ended").iter().any(Received::is_firing));
 }
 
 #[tokio::test(flavor = "multi_thread")]

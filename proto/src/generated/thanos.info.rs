@@ -305,6 +305,9 @@ pub struct FarviewMissingData {
     /// Whether a replica returns the same data.
     #[prost(bool, tag = "6")]
     pub replica_answers: bool,
+    /// Unix time in ms of the last scrape of a sender that is silent and had no backlog.
+    #[prost(int64, optional, tag = "7")]
+    pub last_scrape: ::core::option::Option<i64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FarviewShards {

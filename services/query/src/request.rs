@@ -342,6 +342,7 @@ impl QueryRun {
             since: unix_millis(farview_host::now()),
             problem: error.to_string(),
             replica_answers,
+            last_scrape: None,
         };
         let text = notice::failed(&missing, sets, error) + times;
         let mut report = self.report.lock();

@@ -111,6 +111,7 @@ pub(super) fn unselected(all: &[Endpoint], selector: &Selector, criteria: &Endpo
             unknown: false,
             is_journal: false,
             gaps: Vec::new(),
+            last_scrape: None,
         })
     })
 }

@@ -279,6 +279,7 @@ fn describe(record: &Record, labels: Labels, gaps: Vec<TimeRange>) -> Missing {
         unknown: false,
         is_journal: record.is_journal(),
         gaps,
+        last_scrape: None,
     }
 }
 

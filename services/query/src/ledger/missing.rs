@@ -27,6 +27,8 @@ pub struct Missing {
     pub is_journal: bool,
     /// Parts of the requested time range for which no endpoint has the data.
     pub gaps: Vec<TimeRange>,
+    /// See [`MissingData::last_scrape`].
+    pub last_scrape: Option<i64>,
 }
 
 impl Missing {
@@ -45,6 +47,7 @@ impl From<&Missing> for MissingData {
             since: unix_millis(missing.since),
             problem: missing.problem.clone(),
             replica_answers: missing.replica_answers,
+            last_scrape: missing.last_scrape,
         }
     }
 }

@@ -135,6 +135,7 @@ impl Ledger {
             unknown: false,
             is_journal: false,
             gaps: vec![gap],
+            last_scrape: data.last_scrape,
         };
         let request = (criteria.matchers, criteria.range);
         self.senders.outstanding(lateness, request, |name| self.gone_at(name), now).into_iter().map(missing).collect()

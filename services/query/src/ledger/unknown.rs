@@ -23,6 +23,7 @@ pub(super) fn unknown(address: &str, component: &str, since: SystemTime, problem
         unknown: true,
         is_journal: false,
         gaps: Vec::new(),
+        last_scrape: None,
     }
 }
 

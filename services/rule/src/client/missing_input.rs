@@ -96,6 +96,11 @@ impl MissingInput {
         self.endpoint.as_ref().filter(|data| data.component == SenderInfo::COMPONENT).map(|data| data.since)
     }
 
+    /// Returns the time after which the source has no samples, in ms. For a silent sender, that is its last scrape.
+    pub(crate) fn ends_at(&self) -> Option<i64> {
+        self.endpoint.as_ref().and_then(|data| data.last_scrape).or(self.complete_until)
+    }
+
     /// Returns whether the source is a ruler that differs from the one with the labels `own` only in replica labels. It has the same results.
     pub(crate) fn is_of_replica(&self, own: &Labels) -> bool {
         self.endpoint.as_deref().is_some_and(|MissingData { component, labels, .. }| {

@@ -5,6 +5,7 @@
 //! [provisional](crate::status::kept). The times stay a gap, which is filled when complete data are back.
 //!
 //! An alert does not end while its data are missing. So if pushed samples ended at 12:00, the evaluation begins an hour before that.
+//! An alert whose condition has ended before the last scrape stays ended, as it has in the previous process.
 //!
 //! A ruler that has read its past rebuilds only what that lacks: provisional results, and the results and alerts that a receiver has refused.
 
@@ -132,7 +133,7 @@ impl RuleRun {
             let lacking = self.affected_by(scope, &Vec::from_iter(lacking.cloned()));
             // Other warnings apply to all times. With them, no alert that has ever begun would end.
             let has_begun =
-                |input: &&MissingInput| is_alerting && input.complete_until < Some(time - scope.group().query_offset);
+                |input: &&MissingInput| is_alerting && input.ends_at() < Some(time - scope.group().query_offset);
             let mut affected =
                 self.affected_by(scope, &Vec::from_iter(rebuild.outages.iter().filter(has_begun).cloned()));
             // The annotations come from the next evaluation, but the labels tell which alert it is.

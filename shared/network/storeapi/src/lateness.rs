@@ -395,6 +395,7 @@ impl Senders {
                 since: complete,
                 problem: problem.clone(),
                 replica_answers: lateness == Lateness::SilentAgent,
+                last_scrape: sender.last_scrape.filter(|last| *last == arrived && sender.backlog_after.is_none()),
             };
             let sets = [sender.labels.clone()].into_iter().chain(sender.other_labels.iter().map(Labels::from_pairs));
             let wanted = sets.filter(|labels| may_select(matchers, labels) && !is_unnamed_alert(matchers, labels));

@@ -19,6 +19,8 @@ pub struct MissingData {
     pub problem: String,
     /// Whether a replica with the same data answers.
     pub replica_answers: bool,
+    /// The time of the last scrape, if the source is a sender that is silent and had no backlog. `since` is earlier by a margin. Unix ms.
+    pub last_scrape: Option<i64>,
 }
 
 impl MissingData {
@@ -30,6 +32,7 @@ impl MissingData {
             since: missing.since,
             problem: missing.problem,
             replica_answers: missing.replica_answers,
+            last_scrape: missing.last_scrape,
         }
     }
 
@@ -41,6 +44,7 @@ impl MissingData {
             since: self.since,
             problem: self.problem.clone(),
             replica_answers: self.replica_answers,
+            last_scrape: self.last_scrape,
         }
     }
 }

@@ -198,7 +198,7 @@ impl Notice {
 
 /// Returns the message about an endpoint that is not available. `is_known` tells whether it has ever announced its data.
 pub fn missing(data: &MissingData, is_known: bool, now: i64) -> String {
-    let MissingData { component, endpoint, labels, since, problem, replica_answers } = data;
+    let MissingData { component, endpoint, labels, since, problem, replica_answers, .. } = data;
     let seconds = now.saturating_sub(*since).max(0) / 1_000;
     let state = match (is_known, replica_answers) {
         (false, true) => "is new and has not answered yet".to_owned(),
@@ -459,6 +459,7 @@ fn parse_missing(text: &str, now: i64) -> Option<MissingData> {
         since: now.saturating_sub(seconds.saturating_mul(1_000)),
         problem: problem.to_owned(),
         replica_answers: effect.contains("replica") || state.starts_with("is new"),
+        last_scrape: None,
     })
 }
 
@@ -519,6 +520,7 @@ mod tests {
             since,
             problem: "reset: by peer".to_owned(),
             replica_answers,
+            last_scrape: None,
         };
         for (data, is_known, state) in [
             (

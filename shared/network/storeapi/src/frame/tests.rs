@@ -45,7 +45,7 @@ fn arb_series() -> impl Strategy<Value = ChunkSeries> {
 
 /// Returns notices whose text does not show their cause.
 fn arb_notice() -> impl Strategy<Value = Notice> {
-    let missing = |(series, since, replica_answers): (ChunkSeries, _, _)| {
+    let missing = |(series, since, replica_answers, last_scrape): (ChunkSeries, _, _, _)| {
         let [component, endpoint, problem] = ["store", "s:1", "reset"].map(str::to_owned);
         Cause::Missing(Box::new(MissingData {
             component,
@@ -54,10 +54,11 @@ fn arb_notice() -> impl Strategy<Value = Notice> {
             since,
             problem,
             replica_answers,
+            last_scrape,
         }))
     };
     let cause = prop_oneof![
-        (arb_series(), any::<i64>(), any::<bool>()).prop_map(missing),
+        (arb_series(), any::<i64>(), any::<bool>(), any::<Option<i64>>()).prop_map(missing),
         any::<i64>().prop_map(Cause::Coarser),
         any::<i64>().prop_map(Cause::Evicted),
         prop::sample::select(vec![Cause::NotScraped, Cause::NothingMatched, Cause::Other]),
