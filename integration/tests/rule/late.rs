@@ -10,6 +10,7 @@ use farview_testkit::s3::Fault;
 use farview_testkit::until;
 use serde_json::{Value, json};
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -26,41 +27,99 @@ fn result(query: &str, second: i64) -> Option<Value> {
     }
 }
 
-/// Runs a ruler with one rule until `is_wanted` accepts an alert. Returns the second at which that has begun.
-async fn start_of_alert(rule: Value, is_wanted: impl Fn(&Received) -> bool) -> i64 {
-    let dir = tempfile::tempdir().unwrap();
-    let inbox = Inbox::start(None).await.unwrap();
-    let origin = Arc::new(OnceLock::new());
-    let shared_origin = Arc::clone(&origin);
-    let answer = async move |Form(form): Form<HashMap<String, String>>| {
-        let time =
-            |names: [&str; 2]| names.iter().find_map(|name| form.get(*name)).unwrap().parse::<f64>().unwrap() as i64;
-        let query = form["query"].as_str();
-        let first = time(["time", "start"]);
-        let last = time(["time", "end"]);
-        let is_of_rule = ["early", "reachable", "owner"].contains(&query);
-        let origin = if is_of_rule { *shared_origin.get_or_init(|| first) } else { 0 };
-        let is_away = OUTAGE.contains(&(super::now() / 1_000 - origin)) && query != "reachable";
-        let lacks_data = is_away && last - origin >= OUTAGE.start;
-        let found = (first..=last).filter_map(|time| Some((result(query, time - origin)?, json!([time, "1"]))));
-        let (labels, values): (Vec<Value>, Vec<Value>) = found.filter(|_| !lacks_data).unzip();
-        let series = labels.first().map(|labels| match form.contains_key("time") {
+/// The parameters of a query to a mock.
+struct Asked(HashMap<String, String>);
+
+impl Asked {
+    fn query(&self) -> &str {
+        &self.0["query"]
+    }
+
+    fn is_instant(&self) -> bool {
+        self.0.contains_key("time")
+    }
+
+    /// Returns its first and its last second.
+    fn seconds(&self) -> [i64; 2] {
+        ["start", "end"].map(|name| self.0.get("time").or(self.0.get(name)).unwrap().parse::<f64>().unwrap() as i64)
+    }
+
+    /// Returns an answer with at most one series. `labels_at` returns its labels for the seconds at which it exists.
+    fn answer(&self, labels_at: impl Fn(i64) -> Option<Value>, warnings: &[String]) -> Json<Value> {
+        let [first, last] = self.seconds();
+        let found = (first..=last).filter_map(|time| Some((labels_at(time)?, json!([time, "1"]))));
+        let (labels, values): (Vec<Value>, Vec<Value>) = found.unzip();
+        let series = labels.first().map(|labels| match self.is_instant() {
             true => json!({"metric": labels, "value": values[0]}),
             false => json!({"metric": labels, "values": values}),
         });
-        let kind = if form.contains_key("time") { "vector" } else { "matrix" };
-        let warnings = Vec::from_iter(lacks_data.then_some("a store is away"));
-        Json(
-            json!({"status": "success", "warnings": warnings, "data": {"resultType": kind, "result": Vec::from_iter(series)}}),
-        )
-    };
+        let kind = if self.is_instant() { "vector" } else { "matrix" };
+        let data = json!({"resultType": kind, "result": Vec::from_iter(series)});
+        Json(json!({"status": "success", "warnings": warnings, "data": data}))
+    }
+}
+
+/// Runs a ruler with one rule over a mock of a query service, until `is_wanted` accepts an alert. Returns the second at which that has begun.
+async fn start_over_mock(rule: Value, mock: axum::Router, is_wanted: impl Fn(&Received) -> bool) -> i64 {
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
     let listener = tokio::net::TcpListener::bind(addresses().0).await.unwrap();
     let mut args = rule_arguments(dir.path(), &json!({"groups": [{"name": "a", "rules": [rule]}]}).to_string(), &inbox);
     args.push(format!("--query={}", listener.local_addr().unwrap()));
     args.push(format!("--data-dir={}", dir.path().display()));
-    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(answer)).await });
+    tokio::spawn(async move { axum::serve(listener, mock).await });
     let _ruler = start(dir.path(), "rule", addresses(), &args).await;
-    arrival(&inbox, "Late", 0, is_wanted).await.starts_at / 1_000 - origin.get().unwrap()
+    arrival(&inbox, "Late", 0, is_wanted).await.starts_at / 1_000
+}
+
+/// Like [`start_over_mock`], with the [`OUTAGE`]. The seconds count from the first evaluation.
+async fn start_of_alert(rule: Value, is_wanted: impl Fn(&Received) -> bool) -> i64 {
+    let origin = Arc::new(OnceLock::new());
+    let shared_origin = Arc::clone(&origin);
+    let answer = async move |Form(form): Form<HashMap<String, String>>| {
+        let asked = Asked(form);
+        let query = asked.query();
+        let [first, last] = asked.seconds();
+        let is_of_rule = ["early", "reachable", "owner"].contains(&query);
+        let origin = if is_of_rule { *shared_origin.get_or_init(|| first) } else { 0 };
+        let is_away = OUTAGE.contains(&(now() / 1_000 - origin)) && query != "reachable";
+        let lacks_data = is_away && last - origin >= OUTAGE.start;
+        let warnings = Vec::from_iter(lacks_data.then(|| "a store is away".to_owned()));
+        asked.answer(|time| result(query, time - origin).filter(|_| !lacks_data), &warnings)
+    };
+    start_over_mock(rule, axum::Router::new().fallback(answer), is_wanted).await - origin.get().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_incident_of_a_cluster_is_found_over_several_intervals_while_another_one_stays_away() {
+    let incident = now() / 1_000 - 20;
+    let evaluations = Arc::new(AtomicUsize::new(0));
+    let has_turn = Arc::new(AtomicBool::new(false));
+    let answer = async move |Form(form): Form<HashMap<String, String>>| {
+        let asked = Asked(form);
+        if asked.query() != "errors" {
+            return asked.answer(|_| None, &[]);
+        }
+        if asked.is_instant() {
+            evaluations.fetch_add(1, Ordering::SeqCst);
+            has_turn.store(true, Ordering::SeqCst);
+        } else if asked.seconds()[0] <= incident && !has_turn.swap(false, Ordering::SeqCst) {
+            // Only one query about the outage fits between two evaluations.
+            std::future::pending::<()>().await;
+        }
+        let is_back = evaluations.load(Ordering::SeqCst) > 10;
+        let seconds = now() / 1_000 - incident + 200;
+        let warn = |name| {
+            format!(
+                "sidecar {name}:1 with {{cluster=\"{name}\"}} is missing for {seconds}s, its data are not in this answer"
+            )
+        };
+        let warnings = Vec::from_iter(["west"].into_iter().chain((!is_back).then_some("east")).map(warn));
+        let is_failing = |time| is_back && (incident..incident + 5).contains(&time);
+        asked.answer(|time| is_failing(time).then(|| json!({"cluster": "east"})), &warnings)
+    };
+    let rule = json!({"alert": "Late", "expr": "errors"});
+    assert_eq!(start_over_mock(rule, axum::Router::new().fallback(answer), |_| true).await, incident);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -306,6 +306,10 @@ impl RuleRun {
         let sent = has_range_query(entry, &times).then(Instant::now);
         let answers = if stored.is_some() { self.answers(scope, &times).await } else { None };
         let Some((answers, stored)) = answers.zip(stored) else {
+            if !is_recording {
+                // The later times need the state after these.
+                return self.gaps.postpone(&gap, schedule.interval, now());
+            }
             let left = schedule.times(first, until).map(|time| (time, gap.affected.clone())).collect();
             return self.gaps.fill(&gap, left, schedule.interval, now());
         };
@@ -386,7 +390,8 @@ impl RuleRun {
         }
         let begins_gap = |time: i64| !is_recording && self.gaps.iter().any(|gap| gap.first == time);
         self.replays.retain(|time, _| begins_gap(*time));
-        if !ends_gap || begins_gap(next) {
+        self.next_to_fill = (!ends_gap || begins_gap(next)).then_some(next);
+        if self.next_to_fill.is_some() {
             self.replays.insert(next, state);
         } else if !is_recording {
             let unseen = gap.unseen();

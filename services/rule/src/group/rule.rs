@@ -100,6 +100,8 @@ pub(crate) struct RuleRun {
     pub(super) repeat_delay: i64,
     /// The states with which gaps begin, by their first times.
     pub(super) replays: HashMap<i64, RuleState>,
+    /// The time at which an unfinished fill goes on, in ms. The times before it may still be a gap for another source.
+    pub(super) next_to_fill: Option<i64>,
     /// The time since which it waits for the state that another process has left, in ms.
     pub(super) new_since: Option<i64>,
     /// The first time that this process has evaluated, in ms.
@@ -173,6 +175,7 @@ impl RuleRun {
             repeated_until: 0,
             repeat_delay: 0,
             replays: HashMap::new(),
+            next_to_fill: None,
             new_since: Some(now()),
             first_time: None,
             is_taken_over: false,
@@ -625,7 +628,8 @@ impl RuleRun {
             self.gaps.cover(gap, scope.group().schedule.interval);
         }
         if is_alerting {
-            self.gaps.limit(1);
+            // An alert depends on all earlier times, so a source that returns is evaluated from the first gap on.
+            self.gaps.join_all(self.next_to_fill);
         }
     }
 

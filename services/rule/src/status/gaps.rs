@@ -32,6 +32,12 @@ impl Gap {
         self.affected.patterns().iter().filter(|pattern| &*pattern.source != MISSED).cloned().collect()
     }
 
+    /// Returns [`Self::retry`] after an attempt at the time `now`.
+    fn next_retry(&self, interval: i64, now: i64) -> (i64, i64) {
+        let delay = doubled(self.retry.1, MAX_DELAY).max(interval.min(MAX_DELAY));
+        (now + delay, delay)
+    }
+
     fn join(&mut self, later: &Self) {
         (self.last, self.affected) = (later.last, self.affected.union(&later.affected));
         (self.is_skipped, self.retry) = (self.is_skipped && later.is_skipped, self.retry.min(later.retry));
@@ -110,12 +116,21 @@ impl Gaps {
     }
 
     /// Joins the oldest gaps until at most `count` are left. That of an outage would never end if it took in the times that a slow group skips.
-    pub(crate) fn limit(&mut self, count: usize) {
+    fn limit(&mut self, count: usize) {
         while self.0.len() > count.max(1) {
             let at = self.0.array_windows().position(|[a, b]| a.is_skipped == b.is_skipped).unwrap_or(0);
             let second = self.0.remove(at + 1);
             self.0[at].join(&second);
         }
+    }
+
+    /// Joins all gaps, except that one which begins at the time `border` stays apart from those before it.
+    pub(crate) fn join_all(&mut self, border: Option<i64>) {
+        let at = self.0.iter().position(|gap| Some(gap.first) == border).unwrap_or(0);
+        let mut later = Self(self.0.split_off(at));
+        self.limit(1);
+        later.limit(1);
+        self.0.append(&mut later.0);
     }
 
     /// Removes the times before `first`, and returns the removed ranges.
@@ -131,14 +146,21 @@ impl Gaps {
     pub(crate) fn fill(&mut self, gap: &Gap, left: Vec<(i64, AffectedResults)>, interval: i64, now: i64) {
         let Some(&(until, _)) = left.last() else { return };
         self.0.retain(|other| other.first != gap.first);
-        let delay = doubled(gap.retry.1, MAX_DELAY).max(interval.min(MAX_DELAY));
+        let retry = gap.next_retry(interval, now);
         for (t, affected) in left {
-            self.add(Gap { first: t, last: t, affected, retry: (now + delay, delay), ..*gap }, interval);
+            self.add(Gap { first: t, last: t, affected, retry, ..*gap }, interval);
         }
         // The rest stays apart, so that one time that cannot be filled does not hold up the later ones.
         if until + interval <= gap.last {
             let at = self.0.partition_point(|other| other.first <= until);
             self.0.insert(at, Gap { first: until + interval, ..gap.clone() });
+        }
+    }
+
+    /// Puts off the next attempt for a whole gap.
+    pub(crate) fn postpone(&mut self, gap: &Gap, interval: i64, now: i64) {
+        if let Some(own) = self.0.iter_mut().find(|other| other.first == gap.first) {
+            own.retry = gap.next_retry(interval, now);
         }
     }
 
