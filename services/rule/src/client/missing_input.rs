@@ -101,6 +101,11 @@ impl MissingInput {
         self.endpoint.as_ref().and_then(|data| data.last_scrape).or(self.complete_until)
     }
 
+    /// Returns whether the source is a sender of scrapes that is silent. It has no results of rules.
+    pub(crate) fn is_silent_scraper(&self) -> bool {
+        self.endpoint.as_ref().is_some_and(|data| data.last_scrape.is_some()) && self.waiting_metric().is_none()
+    }
+
     /// Returns whether the source is a ruler that differs from the one with the labels `own` only in replica labels. It has the same results.
     pub(crate) fn is_of_replica(&self, own: &Labels) -> bool {
         self.endpoint.as_deref().is_some_and(|MissingData { component, labels, .. }| {
@@ -140,6 +145,18 @@ mod tests {
             !is_replica("rule", "a", "global", Some("replica")) && !is_replica("rule", "b", "other", Some("replica"))
         );
         assert!(!is_replica("store", "b", "global", Some("replica")) && !is_replica("rule", "b", "global", None));
+    }
+
+    #[test]
+    fn only_a_sender_of_scrapes_without_a_backlog_is_a_silent_scraper() {
+        let is_scraper = |label: &str, last_scrape| {
+            let text = format!(r#"sender s with {{{label}="a"}} is missing for 3s, its data are not in this answer"#);
+            let mut input = parse(text, None);
+            input.endpoint.as_mut().unwrap().last_scrape = last_scrape;
+            input.is_silent_scraper()
+        };
+        assert!(is_scraper("cluster", Some(0)));
+        assert!(!is_scraper("cluster", None) && !is_scraper("__name__", Some(0)));
     }
 
     #[test]

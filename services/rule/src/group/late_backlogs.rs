@@ -10,7 +10,8 @@
 
 use super::rule::{MAX_BACKLOG_AGE, RuleRun};
 use super::scope::Scope;
-use crate::client::{Query, selector_text};
+use crate::client::missing_input::MissingInput;
+use crate::client::{Answer, Query, selector_text};
 use crate::clock::now;
 use crate::status::gaps::Gap;
 use farview_model::rules::AlertState;
@@ -134,7 +135,8 @@ impl RuleRun {
         };
         let answers = shared.client.query_steps(query).await.unwrap_or_default();
         let is_starting = self.first_time.is_none_or(|first| now() - first < MAX_WAIT_FOR_ALERTS);
-        if is_of_backlog && is_starting && answers.first().is_none_or(|answer| !answer.missing.is_empty()) {
+        let is_complete = |answer: &Answer| answer.missing.iter().all(MissingInput::is_silent_scraper);
+        if is_of_backlog && is_starting && !answers.first().is_some_and(is_complete) {
             return None;
         }
         for (time, answer) in times.iter().zip(answers) {
