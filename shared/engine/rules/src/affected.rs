@@ -1,6 +1,7 @@
 //! The results of a rule that may be wrong, because data are missing.
 
 use farview_model::Labels;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The results that one missing source may change: those that do not differ from its labels.
@@ -60,12 +61,9 @@ impl AffectedResults {
         self.0.iter().any(|pattern| pattern.matches(result))
     }
 
-    /// Returns the names of the sources that affect a result, separated by commas.
-    pub(crate) fn sources_of(&self, result: &Labels) -> Option<String> {
-        let mut sources: Vec<&str> = self.0.iter().filter(|one| one.matches(result)).map(|one| &*one.source).collect();
-        sources.sort_unstable();
-        sources.dedup();
-        (!sources.is_empty()).then(|| sources.join(", "))
+    /// Returns the names of the sources that affect a result.
+    pub(crate) fn sources_of(&self, result: &Labels) -> BTreeSet<Arc<str>> {
+        self.0.iter().filter(|one| one.matches(result)).map(|one| Arc::clone(&one.source)).collect()
     }
 
     /// Returns whether this set includes all results of `other`.

@@ -1,9 +1,9 @@
 //! One alert: its transitions, its samples and its notifications.
 
-use crate::{Alerting, Context, Rule, Sample};
+use crate::{AffectedResults, Alerting, Context, Rule, Sample};
 use farview_model::rules::AlertState;
 use farview_model::{Labels, LabelsBuilder, METRIC_NAME, TimeRange};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The series that shows pending and firing alerts.
@@ -50,6 +50,8 @@ pub struct Alert {
     /// If it goes on because some of its series have stopped: their source, and the first and last time at which they were found missing.
     pub unanswered: Option<(Arc<str>, TimeRange)>,
     last_sent_at: Option<i64>,
+    /// If it is pending and an incomplete result has lacked it: the sources that were missing then.
+    absent_without: Option<BTreeSet<Arc<str>>>,
     /// Whether the labels are from a stored series or another expression, and may differ in the external ones.
     pub(crate) is_restored: bool,
     /// Whether it was restored although it may be the alert of another rule. It lasts only while its data are missing, and is not resolved.
@@ -90,6 +92,7 @@ impl Alert {
             keep_firing_since,
             unanswered: None,
             last_sent_at,
+            absent_without: None,
             is_restored,
             is_uncertain: false,
         }
@@ -119,6 +122,26 @@ impl Alert {
     /// Makes its next notification due at once.
     pub(crate) fn send_again(&mut self) {
         self.last_sent_at = None;
+    }
+
+    /// An incomplete result for the time `t` lacks it.
+    pub(crate) fn note_absence(&mut self, affected: &AffectedResults, t: i64) {
+        if self.state == AlertState::Pending && t > self.active_at {
+            let sources = affected.sources_of(&self.labels);
+            if self.absent_without.as_ref().is_none_or(|earlier| sources.len() < earlier.len()) {
+                self.absent_without = Some(sources);
+            }
+        }
+    }
+
+    /// A result for the time `t` has it. If no source has returned since its absence, the available data have had a break, so that its `for`
+    /// begins again. The missing data can still bring the earlier start back.
+    pub(crate) fn note_presence(&mut self, affected: &AffectedResults, t: i64) {
+        let has_break =
+            self.absent_without.take().is_some_and(|then| then.is_subset(&affected.sources_of(&self.labels)));
+        if has_break && self.state == AlertState::Pending {
+            self.active_at = t;
+        }
     }
 
     /// The condition holds at `t`.

@@ -197,7 +197,14 @@ impl RuleState {
         self.identify_restored(found.keys());
         let markers = self.remove_uncertain(cx, |labels| !found.contains_key(labels) && !affected.affects(labels));
         self.alerts.retain(|labels, alert| {
-            found.contains_key(labels) || alert.is_active() && affected.affects(labels) || alert.lapses(alerting, cx.t)
+            if found.contains_key(labels) {
+                true
+            } else if alert.is_active() && affected.affects(labels) {
+                alert.note_absence(affected, cx.t);
+                true
+            } else {
+                alert.lapses(alerting, cx.t)
+            }
         });
         let mut candidates = std::mem::take(&mut self.candidates);
         for (labels, mut alert) in found {
@@ -205,13 +212,15 @@ impl RuleState {
             if let Some(mut known) = known {
                 (known.value, known.annotations, known.is_restored) = (alert.value, alert.annotations, false);
                 known.is_uncertain = false;
+                known.note_presence(affected, cx.t);
                 alert = known;
             }
             alert.holds(alerting, cx.t);
             self.alerts.insert(labels, alert);
         }
         for (labels, alert) in &mut self.alerts {
-            alert.set_missing(affected.sources_of(labels).filter(|_| alert.is_active()), alerting);
+            let sources = Vec::from_iter(affected.sources_of(labels)).join(", ");
+            alert.set_missing(Some(sources).filter(|text| !text.is_empty() && alert.is_active()), alerting);
         }
         if let Err(error) = check_limit(cx, self.alerts().count(), "alerts") {
             self.alerts.clear();

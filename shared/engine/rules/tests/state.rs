@@ -341,6 +341,19 @@ fn a_restored_alert_keeps_its_start_if_an_evaluation_was_missed_at_the_end_of_it
 }
 
 #[test]
+fn a_pending_alert_begins_again_after_a_break_only_if_no_source_has_returned() {
+    for (during_break, expected) in [(&["west"][..], (Pending, at(5).t)), (&["west", "east"], (Firing, START))] {
+        let mut state = alert("for: 2m");
+        for (minute, holds, sources) in [(0, true, &["west"][..]), (1, false, during_break), (5, true, &["west"])] {
+            let affected =
+                sources.iter().fold(AffectedResults::default(), |all, one| all.union(&AffectedResults::total(one)));
+            state.evaluate_partly(&at(minute), result(holds), &affected, &mut |_| Ok(Vec::new())).unwrap();
+        }
+        assert_eq!(Vec::from_iter(state.alerts().map(|alert| (alert.state, alert.active_at))), [expected]);
+    }
+}
+
+#[test]
 fn an_alert_that_is_pending_for_lack_of_data_is_restored_as_pending() {
     let mut before = alert("for: 2m");
     step_in(&mut before, 0, &["edge"], false);
