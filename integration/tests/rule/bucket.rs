@@ -231,10 +231,15 @@ async fn a_ruler_without_its_bucket_finds_the_alerts_of_a_silent_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let (all, url) = silent_cluster(dir).await;
-    // This incident has ended with the last scrape but one.
-    let labels = Labels::from_pairs([("__name__", "flag"), ("cluster", "west")]);
-    let timestamps = Vec::from_iter([12, 11].map(|minutes| now() - minutes * 60_000));
-    push(&url, &[Series { labels, values: vec![1.0, 0.0], timestamps, ..Series::default() }]).await;
+    let scraped = all.query("max_over_time(timestamp(up)[1h:1m])", &[]).await.unwrap().json;
+    let last_scrape: f64 = scraped["data"]["result"][0]["value"][1].as_str().unwrap().parse().unwrap();
+    // These incidents have ended with the last scrape, and a minute before it.
+    let incidents = [("last", 0), ("earlier", 60_000)].map(|(name, before)| {
+        let labels = Labels::from_pairs([("__name__", "flag"), ("cluster", "west"), ("incident", name)]);
+        let end = (last_scrape * 1_000.0).round() as i64 - before;
+        Series { labels, values: vec![1.0, 0.0], timestamps: vec![end - 120_000, end], ..Series::default() }
+    });
+    push(&url, &incidents).await;
     let server = S3Server::start(dir).await.unwrap();
     server.inject(|_, _| Some(Fault::Refuse(503, None)));
     let inbox = Inbox::start(None).await.unwrap();

@@ -210,6 +210,30 @@ async fn a_slow_group_sends_the_incident_of_an_outage() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_is_fast_again_sends_the_incident_of_a_skipped_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    // The evaluated times. The first three are slow, and the incident is just after the second one.
+    let evaluated = std::sync::Arc::new(parking_lot::Mutex::new(Vec::new()));
+    let answer = async move |Form(form): Form<HashMap<String, String>>| {
+        let time = |name: &str| form.get(name).map(|text| text.parse::<f64>().unwrap());
+        let is_rule = form["query"] == "failed";
+        evaluated.lock().extend(time("time").filter(|_| is_rule));
+        if is_rule && evaluated.lock().len() <= 3 {
+            tokio::time::sleep(Duration::from_secs(3)).await;
+        }
+        let incident = evaluated.lock().get(1).map(|time| time + 1.0);
+        let incident = incident.filter(|incident| is_rule && (time("start")..=time("end")).contains(&Some(*incident)));
+        let result = Vec::from_iter(incident.map(|time| json!({"metric": {}, "values": [[time, "1"]]})));
+        let kind = if time("time").is_some() { "vector" } else { "matrix" };
+        Json(json!({"status": "success", "data": {"resultType": kind, "result": result}}))
+    };
+    let rules = "groups: [{name: a, rules: [{alert: Failed, expr: failed}]}]";
+    let _ruler = ruler_with_query_service(dir.path(), rules, &inbox, axum::Router::new().fallback(answer)).await;
+    arrival(&inbox, "Failed", 0, Received::is_firing).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_incident_is_sent_although_the_catch_up_is_too_slow_to_come_before_the_present() {
     let dir = tempfile::tempdir().unwrap();
     let inbox = Inbox::start(None).await.unwrap();

@@ -312,6 +312,8 @@ impl GroupRun {
                 self.write_progress();
             }
         }
+        // The recording rules have filled their skipped times by now.
+        self.rules.iter_mut().for_each(|rule| rule.add_skipped_times(&self.scope));
     }
 
     async fn iterate(&mut self, t: i64) {

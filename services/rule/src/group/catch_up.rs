@@ -239,7 +239,7 @@ impl RuleRun {
             Some(known) => !alert.resolved && was_brief(known),
             None => !self.sent.covers(alert),
         };
-        alerts.retain(|alert| changed_at(alert) == time && is_new(alert));
+        alerts.retain(|alert| changed_at(alert) == time && is_new(alert) && !self.is_from_before_outage(alert));
         let is_due = |alert: &Notification| unseen.affects(&alert.labels) && !affected.affects(&alert.labels);
         let (alerts, others): (Vec<_>, Vec<_>) = alerts.into_iter().partition(is_due);
         self.sent.withhold(others);

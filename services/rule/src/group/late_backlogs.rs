@@ -10,6 +10,7 @@
 
 use super::rule::{MAX_BACKLOG_AGE, RuleRun};
 use super::scope::Scope;
+use crate::book::MAX_IN_ORDER;
 use crate::client::missing_input::MissingInput;
 use crate::client::{Answer, Query, selector_text};
 use crate::clock::now;
@@ -96,6 +97,15 @@ impl RuleRun {
         }
     }
 
+    /// Does the same for the times of the last hour that a slow group has skipped, if it is fast again. Doing it earlier would keep it slow.
+    pub(super) fn add_skipped_times(&mut self, scope: &Scope) {
+        let is_ready = !self.is_slow && self.new_since.is_none() && self.rebuild.is_none();
+        if let Some(first) = self.skipped_since.take_if(|_| is_ready) {
+            let oldest = now() - scope.shared.catch_up.min(MAX_IN_ORDER);
+            self.replay_since(scope, first.max(oldest) - 1, AffectedResults::total(SOURCE));
+        }
+    }
+
     /// Returns whether a replica may have sent the incidents from the time `first` on, before this process has started.
     async fn may_be_sent_by_replica(&self, scope: &Scope, gap: &Gap, first: i64) -> bool {
         let rule = self.state.rule();
@@ -112,7 +122,8 @@ impl RuleRun {
         let shared = &scope.shared;
         let group = scope.group();
         let is_of_backlog = self.is_of_backlog(gap);
-        if !is_of_backlog && !self.may_be_sent_by_replica(scope, gap, times[0]).await {
+        let is_of_predecessor = self.lacked_journal && self.first_time > Some(times[0]);
+        if !is_of_backlog && !is_of_predecessor && !self.may_be_sent_by_replica(scope, gap, times[0]).await {
             return Some(StoredAlerts::default());
         }
         let own_from = self.first_time.unwrap_or_else(now);

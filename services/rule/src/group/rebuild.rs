@@ -5,7 +5,7 @@
 //! [provisional](crate::status::kept). The times stay a gap, which is filled when complete data are back.
 //!
 //! An alert does not end while its data are missing. So if pushed samples ended at 12:00, the evaluation begins an hour before that.
-//! An alert whose condition has ended before the last scrape stays ended, as it has in the previous process.
+//! An alert whose condition has ended by the last scrape stays ended, as it has in the previous process.
 //!
 //! A ruler that has read its past rebuilds only what that lacks: provisional results, and the results and alerts that a receiver has refused.
 
@@ -15,6 +15,7 @@ use super::inputs;
 use super::refused;
 use super::rule::{Rebuild, RuleRun};
 use super::scope::Scope;
+use super::unanswered::Rules;
 use crate::book::MAX_NEEDED_PAST;
 use crate::client::missing_input::{MISSED, MissingInput};
 use crate::client::{Failure, Query};
@@ -23,9 +24,12 @@ use crate::results::history::Past;
 use crate::results::output::Refusal;
 use crate::status::gaps::Gap;
 use farview_model::TimeRange;
-use farview_rules::{AffectedResults, RuleState, Sample, Strategy, Unknown};
+use farview_rules::{AffectedResults, Notification, RuleState, Sample, Strategy, Unknown};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// Maximum age of the last scrape of a silent sender at which it can end an alert, in ms. Its samples must be within the lookback.
+const MAX_AGE_OF_SCRAPE: i64 = 60_000;
 
 /// Returns the sources whose samples end at some time. The selector has no series, and any source could have some. Returns `None` if no query
 /// service answers.
@@ -59,6 +63,12 @@ pub(super) fn through_producers(scope: &Scope, reader: usize, outages: &[Missing
     outages
 }
 
+/// Returns the evaluation times from the start of the first of these outages until now.
+fn since_outage(scope: &Scope, outages: &[MissingInput]) -> TimeRange {
+    let first = outages.iter().filter_map(MissingInput::ends_at).min();
+    first.map_or(TimeRange::EMPTY, |time| TimeRange::new(time + scope.group().query_offset + 1, now()))
+}
+
 impl RuleRun {
     pub(super) fn begin_rebuild(&mut self, scope: &Scope, outages: &[MissingInput]) {
         let schedule = scope.group().schedule;
@@ -69,6 +79,7 @@ impl RuleRun {
         self.is_rebuilt = true;
         self.lacked_journal = scope.shared.history.lacks_journal();
         self.is_new = false;
+        self.unsent = since_outage(scope, outages);
         if first < last && (entry.is_read || entry.rule.alerting.is_some()) {
             self.add_gap(scope, Gap::new(first, last, AffectedResults::total(MISSED)));
             self.rebuild_times(first, last, through_producers(scope, self.number, outages), false);
@@ -124,6 +135,9 @@ impl RuleRun {
         let Some(answers) = self.answers(scope, &times).await else { return false };
         let Some(mut rebuild) = self.rebuild.take() else { return false };
         let is_alerting = self.state.rule().alerting.is_some();
+        // The first evaluation after the last scrape sees its values. A rate would already have fallen.
+        let has_range = Rules::behind(scope, self.number).has_range();
+        let until_last_scrape_counts = if has_range { 0 } else { schedule.interval.min(MAX_AGE_OF_SCRAPE) };
         for (time, answer) in times.into_iter().zip(answers) {
             rebuild.next = schedule.next(time);
             let Ok(answer) = answer else { continue };
@@ -132,8 +146,10 @@ impl RuleRun {
                 answer.missing.iter().filter(|input| input.complete_until < Some(time - scope.group().query_offset));
             let lacking = self.affected_by(scope, &Vec::from_iter(lacking.cloned()));
             // Other warnings apply to all times. With them, no alert that has ever begun would end.
-            let has_begun =
-                |input: &&MissingInput| is_alerting && input.ends_at() < Some(time - scope.group().query_offset);
+            let has_begun = |input: &&MissingInput| {
+                let margin = if input.is_silent_scraper() { until_last_scrape_counts } else { 0 };
+                is_alerting && input.ends_at() < Some(time - scope.group().query_offset - margin)
+            };
             let mut affected =
                 self.affected_by(scope, &Vec::from_iter(rebuild.outages.iter().filter(has_begun).cloned()));
             // The annotations come from the next evaluation, but the labels tell which alert it is.
@@ -167,8 +183,7 @@ impl RuleRun {
             return true;
         }
         if is_alerting {
-            let outage = rebuild.outages.iter().filter_map(|input| input.complete_until).min();
-            self.unsent = outage.map_or(TimeRange::EMPTY, |since| TimeRange::new(since + 1, now()));
+            self.unsent = since_outage(scope, &rebuild.outages);
             // An alert from incomplete data may be false. It is held only if the filled gap confirms it.
             let affected = self.affected_by(scope, &rebuild.outages);
             self.hold_unsent(scope, &rebuild.state, last, |alert| {
@@ -180,6 +195,15 @@ impl RuleRun {
         self.publish();
         self.end_rebuild();
         true
+    }
+
+    /// Returns whether an alert has begun before the outage that the rebuild has found. Until the stored past shows otherwise, the previous
+    /// process has sent it.
+    pub(super) fn is_from_before_outage(&self, alert: &Notification) -> bool {
+        self.new_since.is_some()
+            && !self.unsent.is_empty()
+            && alert.starts_at < self.unsent.mint
+            && !self.backlog_times.contains(alert.starts_at)
     }
 
     /// Returns whether a rule that is being rebuilt may still need the rebuilt results of this one.

@@ -151,7 +151,9 @@ pub(crate) struct RuleRun {
     pub(super) recent_ends: BTreeMap<i64, Vec<Alert>>,
     /// The first time at which each of the missing senders has had a gap, in ms.
     pub(super) silent_since: BTreeMap<Pattern, i64>,
-    is_slow: bool,
+    pub(super) is_slow: bool,
+    /// The first time that it has skipped in a slow group, if it is an alerting rule. In ms.
+    pub(super) skipped_since: Option<i64>,
     /// The time since which each answer may have had a part of a write request, in ms.
     parts_since: Option<i64>,
 }
@@ -205,6 +207,7 @@ impl RuleRun {
             recent_ends: BTreeMap::new(),
             silent_since: BTreeMap::new(),
             is_slow: false,
+            skipped_since: None,
             parts_since: None,
         }
     }
@@ -228,7 +231,11 @@ impl RuleRun {
 
     /// Returns whether it has something to do between two evaluations.
     pub(super) fn has_work(&self) -> bool {
-        !self.gaps.is_empty() || self.new_since.is_some() || self.rebuild.is_some() || self.visibility.is_pending()
+        !self.gaps.is_empty()
+            || self.new_since.is_some()
+            || self.rebuild.is_some()
+            || self.visibility.is_pending()
+            || self.skipped_since.is_some()
     }
 
     /// Returns whether the last attempt has left the rule behind.
@@ -652,6 +659,7 @@ impl RuleRun {
         };
         if is_slow {
             scope.metrics.missed(first, last, schedule.interval);
+            self.skipped_since = self.skipped_since.or(self.state.rule().alerting.as_ref().map(|_| first));
         }
         self.add_gap(scope, Gap { is_skipped: is_slow, ..Gap::new(first, last, AffectedResults::total(MISSED)) });
         self.status.lock().cursor = Some(last);
