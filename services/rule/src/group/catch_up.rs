@@ -269,6 +269,18 @@ impl RuleRun {
         }
     }
 
+    /// Continues the alerts of an `earlier` state, which has evaluated the times up to `until`. A pending alert can turn out to have fired at a
+    /// skipped time. It is sent at once, because the next evaluation may end it.
+    fn continue_alerts(&mut self, scope: &Scope, earlier: RuleState, until: i64, unknown: Unknown) {
+        let has_fired = |state: &RuleState, alert: &Notification| state.fired_since(&alert.labels, until).is_some();
+        let mut unsent = earlier.firing(&scope.context(until));
+        unsent.retain(|alert| self.skipped_since.is_some_and(|first| first <= alert.starts_at));
+        unsent.retain(|alert| !has_fired(&self.state, alert));
+        self.state.continue_from(earlier, scope.group().schedule.next(until), unknown);
+        unsent.retain(|alert| has_fired(&self.state, alert));
+        self.send(scope, unsent);
+    }
+
     /// Fills the times up to `last` of [`Self::ready_gap`].
     pub(super) async fn fill(&mut self, scope: &Scope, last: i64) {
         self.replay_before_silences(scope);
@@ -423,7 +435,7 @@ impl RuleRun {
                     Vec::from_iter(state.alerts().filter(is_filled).filter(|alert| is_unknown(&alert.labels)));
                 self.state.adopt(unknown.into_iter());
             }
-            self.state.continue_from(state, next, if until == cursor { Unknown::Offer } else { Unknown::Drop });
+            self.continue_alerts(scope, state, until, if until == cursor { Unknown::Offer } else { Unknown::Drop });
         } else if until == cursor {
             self.state.add_series(state.series().iter().filter(|labels| gap.affected.affects(labels)).cloned());
         }
