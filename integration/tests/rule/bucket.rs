@@ -258,6 +258,13 @@ async fn a_ruler_without_its_bucket_finds_the_alerts_of_a_silent_cluster() {
         assert_eq!(arrival(&inbox, name, 0, Received::is_firing).await.labels["cluster"], "west");
     }
     arrival(&inbox, "Down", now(), Received::is_firing).await;
+    let returned = now();
+    let backlog = scrapes(returned - 600_000, returned + 480_000);
+    let values = vec![0.0; backlog.len()];
+    push(&url, &incidents.map(|one| Series { values: values.clone(), timestamps: backlog.clone(), ..one })).await;
+    push_zeros(&url, &[("search_health", "logs"), ("up", "west")], backlog).await;
+    let complete = arrival(&inbox, "Down", returned, |alert| alert.annotations["missing_data"].is_null()).await;
+    arrival(&inbox, "Down", complete.arrived, Received::is_firing).await;
     assert!(!inbox.named("Ended").iter().any(Received::is_firing));
 }
 

@@ -239,7 +239,9 @@ impl RuleRun {
             Some(known) => !alert.resolved && was_brief(known),
             None => !self.sent.covers(alert),
         };
-        alerts.retain(|alert| changed_at(alert) == time && is_new(alert) && !self.is_from_before_outage(alert));
+        // Until the stored past shows otherwise, the previous process has sent the alerts from before an outage.
+        let was_sent = |alert: &Notification| self.new_since.is_some() && self.is_from_before_outage(alert);
+        alerts.retain(|alert| changed_at(alert) == time && is_new(alert) && !was_sent(alert));
         let is_due = |alert: &Notification| unseen.affects(&alert.labels) && !affected.affects(&alert.labels);
         let (alerts, others): (Vec<_>, Vec<_>) = alerts.into_iter().partition(is_due);
         self.sent.withhold(others);
@@ -423,7 +425,10 @@ impl RuleRun {
                 self.state.fired_since(labels, i64::MIN).is_some_and(|known| known.resolved_at.is_some())
             };
             state.remove_alerts(|labels| unsettled.affects(labels) && has_ended(labels));
-            self.hold_unsent(scope, &state, until, |alert| unseen.affects(&alert.labels));
+            self.hold_unsent(scope, &state, until, |alert| {
+                let may_have_ended = unsettled.affects(&alert.labels) && self.is_from_before_outage(alert);
+                unseen.affects(&alert.labels) && !may_have_ended
+            });
             let is_settled = |labels: &Labels| unseen.affects(labels) && !unsettled.affects(labels);
             // Without the stored past, these times lack the alerts that have been kept firing since then.
             if self.new_since.is_none() || !entry.has_hysteresis() {

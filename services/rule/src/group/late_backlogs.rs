@@ -103,6 +103,7 @@ impl RuleRun {
         if let Some(first) = self.skipped_since.take_if(|_| is_ready) {
             let oldest = now() - scope.shared.catch_up.min(MAX_IN_ORDER);
             self.replay_since(scope, first.max(oldest) - 1, AffectedResults::total(SOURCE));
+            self.has_late_backlog = true;
         }
     }
 

@@ -197,13 +197,9 @@ impl RuleRun {
         true
     }
 
-    /// Returns whether an alert has begun before the outage that the rebuild has found. Until the stored past shows otherwise, the previous
-    /// process has sent it.
+    /// Returns whether an alert has begun before the outage that the rebuild has found, and not in the times of a late backlog.
     pub(super) fn is_from_before_outage(&self, alert: &Notification) -> bool {
-        self.new_since.is_some()
-            && !self.unsent.is_empty()
-            && alert.starts_at < self.unsent.mint
-            && !self.backlog_times.contains(alert.starts_at)
+        !self.unsent.is_empty() && alert.starts_at < self.unsent.mint && !self.backlog_times.contains(alert.starts_at)
     }
 
     /// Returns whether a rule that is being rebuilt may still need the rebuilt results of this one.
