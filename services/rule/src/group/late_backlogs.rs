@@ -123,7 +123,8 @@ impl RuleRun {
         let shared = &scope.shared;
         let group = scope.group();
         let is_of_backlog = self.is_of_backlog(gap);
-        let is_of_predecessor = self.lacked_journal && self.first_time > Some(times[0]);
+        let is_alerting = self.state.rule().alerting.is_some();
+        let is_of_predecessor = is_alerting && self.lacked_journal && self.first_time > Some(times[0]);
         if !is_of_backlog && !is_of_predecessor && !self.may_be_sent_by_replica(scope, gap, times[0]).await {
             return Some(StoredAlerts::default());
         }
